@@ -6,9 +6,12 @@ cd "$(dirname "$0")/.."
 
 release="${RUNI_RELEASE:-${CARGO_TARGET_DIR:-target}/release}"
 [ -n "${RUNI_RELEASE:-}" ] || cargo build --release --locked --workspace --bin runi --bench load --bench history
-source .ci/common
+scratch="$(mktemp -d)"
+trap 'rm -rf "$scratch"' EXIT
 runi="$(realpath "$release/runi")"
-python_with benches bytewax==0.21.1 confluent-kafka==2.16.2 deltalake==1.7.0 duckdb==2.0.0 numpy==2.4.6 pyarrow==26.0.1
+venv="${XDG_CACHE_HOME:-$HOME/.cache}/runi-benches"
+python3 -m venv "$venv"
+"$venv/bin/pip" install --quiet bytewax==0.21.1 confluent-kafka==2.16.2 deltalake==1.7.0 duckdb==2.0.0 numpy==2.4.6 pyarrow==26.0.1
 PATH="$venv/bin:$PATH"
 
 # The newest program of a benchmark in Rust.
@@ -23,8 +26,10 @@ measure() {
       python benches/run.py --runi "$runi" --work "$scratch/work" --json benches/results/run.json
       ;;
     postgres)
-      start_postgres
-      python benches/postgres.py --runi "$runi" --url "$url?sslmode=disable" --work "$scratch/work"
+      # `pg_virtualenv`, from Debian's postgresql-common, runs a command with a throwaway server.
+      pg_virtualenv -t -o fsync=off -i --locale=C.UTF-8 \
+        sh -c 'python benches/postgres.py --url "postgres://$PGUSER@localhost:$PGPORT/$PGDATABASE?sslmode=disable" "$@" >&3' \
+        sh --runi "$runi" --work "$scratch/work" 3>&1 >&2
       ;;
     merge) python benches/merge.py --runi "$runi" --work "$scratch/work" --rounds 5 ;;
     daily) python benches/daily.py --runi "$runi" --work "$scratch/work" --days 500 ;;

@@ -3,34 +3,52 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 1 * * *"
 permissions:
   contents: read
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
+env:
+  CARGO_PROFILE_DEV_DEBUG: "false"
+# `cargo xtask` installs what each check needs; see xtask/src/prerequisites.rs.
 jobs:
-  run:
-    strategy:
-      fail-fast: false
-      matrix:
-        os: [ubuntu-latest, macos-latest]
-    runs-on: ${{ matrix.os }}
+  fast:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update && rustup default stable
       - uses: Swatinem/rust-cache@v2
-      - if: runner.os == 'Linux'
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends postgresql python3-venv skopeo docker-registry faketime mariadb-server-core mariadb-client-core
-          # Ubuntu allows namespaces only to root, and the tests need one without a network.
-          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run
-        env:
-          # Some tests need devices, mounts or counters that only Linux has. Elsewhere, they are skipped.
-          RUNI_NEEDS_ALL_TESTS: ${{ runner.os == 'Linux' }}
+      - name: Allow unprivileged user namespaces
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: cargo xtask ci
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update && rustup default stable
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo xtask ci clippy example test
+  full:
+    if: github.event_name != 'pull_request'
+    runs-on: ubuntu-latest
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal --component rustfmt,clippy --no-self-update && rustup default stable
+      - uses: Swatinem/rust-cache@v2
+      - name: Allow unprivileged user namespaces
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: cargo xtask ci --full
   deny:
     runs-on: ubuntu-latest
     steps:

@@ -116,7 +116,18 @@ mod linux {
         (text(&output.stdout), text(&output.stderr))
     }
 
+    const TEST_NAME: &str = "sandbox_escape";
+
     pub(crate) fn main() {
+        // nextest first asks for the names of all tests, and then for the ignored ones.
+        let has_flag = |flag| std::env::args().any(|argument| argument == flag);
+        if has_flag("--list") {
+            if !has_flag("--ignored") {
+                writeln!(std::io::stdout(), "{TEST_NAME}: test").unwrap();
+            }
+            return;
+        }
+
         if std::env::args().nth(1).as_deref() == Some("inside") {
             let slice = Slice::from_agent().unwrap();
             if let Err(error) = slice.enter() {
@@ -143,10 +154,7 @@ mod linux {
         for (name, expected) in ATTEMPTS {
             let (found, error) = run(&slice(data, &[name, &address], "input.csv"));
             if error.contains("cannot create namespaces") {
-                std::io::stderr()
-                    .write_all(b"SKIPPED, because this system does not allow namespaces\n")
-                    .unwrap();
-                return;
+                return test_support::skip_named(TEST_NAME, "cannot create namespaces");
             }
             if !found.starts_with(expected) {
                 wrong.push(format!(

@@ -1,4 +1,4 @@
-//! Finds sections. `site.js` does the same in a browser, and `oracles/dashboard.mjs` compares both.
+//! Finds sections. `site.js` does the same in a browser, and `tests/oracles/dashboard` compares both.
 
 use crate::page::{PAGES, Section};
 use std::cmp::Reverse;

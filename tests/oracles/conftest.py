@@ -1,6 +1,7 @@
 """Fixtures for the binary under test, workspaces and servers."""
 
 import glob
+import importlib.util
 import os
 import sys
 import tempfile
@@ -9,26 +10,88 @@ from pathlib import Path
 
 import pytest
 
-pytest.register_assert_rewrite("support")
-
 from support import servers
-from support.workspace import REPOSITORY, Workspace, manifest, sql
+from support.buckets import S3
+from support.workspace import Workspace, manifest, runi_binary, sql
+
+
+def pytest_addoption(parser):
+    parser.addoption("--seed", type=int, default=1, help="seed for generated data")
+    parser.addoption("--soak", action="store_true", help="run the long variants too")
+    parser.addoption("--update", action="store_true", help="rewrite the golden files")
+
+
+def pytest_collection_modifyitems(config, items):
+    if not config.option.soak:
+        soak = [item for item in items if item.get_closest_marker("soak")]
+        config.hook.pytest_deselected(items=soak)
+        items[:] = [item for item in items if item not in soak]
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Reports skipped tests to `cargo xtask`, which checks them against an allowlist."""
+    if path := os.environ.get("RUNI_SKIP_LOG"):
+        with open(path, "a") as log:
+            for outcome in ("skipped", "xfailed"):
+                for report in terminalreporter.stats.get(outcome, []):
+                    reason = report.longrepr[2] if outcome == "skipped" else outcome
+                    print(report.nodeid, reason, sep="\t", file=log)
 
 
 def pytest_configure():
     # Debian installs database servers outside an ordinary user's PATH.
     postgres = sorted(glob.glob("/usr/lib/postgresql/*/bin"), reverse=True)
     venv = os.path.dirname(sys.executable)
-    os.environ["PATH"] = os.pathsep.join([venv, *postgres, os.environ["PATH"], "/usr/sbin"])
+    os.environ["PATH"] = os.pathsep.join(
+        [venv, *postgres, os.environ["PATH"], "/usr/sbin"]
+    )
+
+
+@pytest.fixture(scope="session", autouse=True)
+def isolated_environment(tmp_path_factory):
+    """Keeps tests away from the developer's keys, clusters and cloud accounts."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in list(os.environ):
+            if name.startswith(
+                ("AWS_", "AZURE_", "GOOGLE_", "PG", "RUNI_CLUSTER", "RUNI_ENV")
+            ):
+                patch.delenv(name)
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
+@pytest.fixture(autouse=True)
+def kill_leftover_processes():
+    yield
+    while Workspace.started:
+        with Workspace.started.pop() as process:
+            process.kill()
 
 
 @pytest.fixture(scope="session")
 def runi():
-    """The path of the binary under test: `$RUNI_BIN`, or Cargo's debug build."""
-    target = REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target")
-    binary = Path(os.environ.get("RUNI_BIN", target / "debug/runi")).resolve()
-    assert binary.is_file(), f"{binary} is missing: run `cargo build` or set RUNI_BIN"
-    return str(binary)
+    return runi_binary()
+
+
+@pytest.fixture(scope="session")
+def seed(pytestconfig):
+    return pytestconfig.option.seed
+
+
+@pytest.fixture(scope="session")
+def node_modules():
+    servers.require("node")
+    directory = Path(__file__).with_name("node_modules")
+    if not directory.is_dir():
+        pytest.skip("run `npm ci` in tests/oracles")
+    return directory
+
+
+@pytest.fixture
+def duckdb_cli(monkeypatch):
+    """Puts DuckDB's binary on the PATH, ahead of its slower Python wrapper."""
+    package = Path(importlib.util.find_spec("duckdb_cli").origin).parent
+    monkeypatch.setenv("PATH", str(package), prepend=os.pathsep)
 
 
 @pytest.fixture
@@ -52,12 +115,11 @@ def postgres(postgres_installation):
 
 
 @pytest.fixture
-def pg_workspace(workspace, postgres):
+def pg_workspace(runi, tmp_path, postgres):
     """A workspace whose connection `shop` is `postgres`, with an empty schema `tests`."""
     sql("create schema tests")
-    workspace.write("Runi.toml", manifest("tests", postgres.url))
-    workspace.env["SHOP_PASSWORD"] = postgres.password
-    return workspace
+    files = {"Runi.toml": manifest("tests", postgres.url)}
+    return Workspace(runi, tmp_path, files, {"SHOP_PASSWORD": postgres.password})
 
 
 @pytest.fixture(scope="session")
@@ -70,7 +132,9 @@ def mariadb(tmp_path_factory):
 def s3_server():
     port = servers.free_port()
     script = Path(__file__).parent / "support/s3_server.py"
-    with servers.serve(port, [sys.executable, script, "-H", "127.0.0.1", "-p", str(port)]):
+    with servers.serve(
+        port, [sys.executable, script, "-H", "127.0.0.1", "-p", str(port)]
+    ):
         yield f"http://127.0.0.1:{port}"
 
 
@@ -84,6 +148,14 @@ def s3_endpoint(s3_server):
 @pytest.fixture
 def s3(s3_endpoint):
     """The empty bucket `s3://bucket`. Add `s3.settings` to a workspace's `env`."""
-    from support.buckets import S3
-
     return S3(s3_endpoint)
+
+
+@pytest.fixture(scope="session")
+def fakesnow():
+    """The port of a Snowflake emulator."""
+    port = servers.free_port()
+    with servers.serve(
+        port, ["fakesnow", "--server", "--host=127.0.0.1", f"--port={port}"]
+    ):
+        yield port

@@ -1,4 +1,4 @@
-//! Artifacts: built, signed, published, verified and run elsewhere. `.ci/artifacts` compares them with other programs.
+//! Artifacts: built, signed, published, verified and run elsewhere. `tests/oracles/artifacts` compares them with other programs.
 
 use crate::support::{CommandResult, Space, git};
 use std::fs;

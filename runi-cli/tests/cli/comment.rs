@@ -121,8 +121,11 @@ fn comment(space: &Space, body: &str) -> Value {
 }
 
 #[test]
-#[ignore = "needs node, which GitHub's runners have"]
 fn a_pull_request_keeps_one_comment() {
+    if Command::new("node").arg("--version").output().is_err() {
+        return test_support::skip("`node` is not installed");
+    }
+
     let bot = "github-actions[bot]";
     let anchor = "<!-- runi-diff: rows -->";
     // More than one page of other comments: by users, one of them with a copied anchor, of another workspace, and of another pull request.

@@ -1,4 +1,4 @@
-//! `runi import dbt`. `.ci/dbt` compares the rows of `fixtures/dbt` with those of dbt itself.
+//! `runi import dbt`. `tests/oracles/dbt` compares the rows of `fixtures/dbt` with those of dbt itself.
 
 use crate::support::Space;
 use serde_json::{Value, json};
@@ -44,7 +44,9 @@ fn a_project_becomes_a_formatted_workspace() {
         "contracts/buyers.contract",
         "features/buyers.dsl",
     ];
-    insta::assert_snapshot!(done.stdout + "\n" + &files.map(|file| space.text(file)).join("\n"));
+    test_support::assert_snapshot!(
+        done.stdout + "\n" + &files.map(|file| space.text(file)).join("\n")
+    );
     assert!(
         space
             .text("features/tests/no_sale_before_joining.dsl")

@@ -80,7 +80,7 @@ fn a_removed_column_lists_affected_scenarios() {
         ROW.replace("  name  string\n", ""),
     );
     let done = space.runi(&["diff"]).exits(1);
-    insta::assert_snapshot!(stable(&done.stdout));
+    test_support::assert_snapshot!(stable(&done.stdout));
     let diff = space.runi(&["diff", "--format", "json"]).exits(1).json();
     let finding = &diff["items"][0]["findings"][0];
     assert_eq!(
@@ -264,7 +264,7 @@ fn a_pull_request_gets_one_comment() {
         "{}",
         done.stdout
     );
-    insta::assert_snapshot!(stable(&done.stdout));
+    test_support::assert_snapshot!(stable(&done.stdout));
 }
 
 #[test]

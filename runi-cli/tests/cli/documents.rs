@@ -205,7 +205,7 @@ fn the_review_in_the_readme_is_current() {
 #[test]
 fn every_command_of_the_readme_works() {
     let readme = document("README.md");
-    let ci = document(".ci/run").replace(" --locked", "");
+    let ci = document("xtask/src/checks.rs");
     let binary = Path::new(env!("CARGO_BIN_EXE_runi"))
         .parent()
         .unwrap()
@@ -230,7 +230,7 @@ fn every_command_of_the_readme_works() {
             );
         } else if command.starts_with("cargo ") {
             assert!(
-                ci.lines().any(|line| line == command),
+                ci.contains(&format!("\"{command}\"")),
                 "{command}: CI does not run it"
             );
             built += 1;

@@ -1,4 +1,4 @@
-//! `runi compile --emit sql`. `.ci/emit` runs the scripts in the databases.
+//! `runi compile --emit sql`. `tests/oracles/emit` runs the scripts in the databases.
 
 use crate::support::Space;
 

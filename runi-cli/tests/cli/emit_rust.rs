@@ -1,4 +1,4 @@
-//! `runi compile --emit rust`. `.ci/emit-rust` builds the crates, and runs them.
+//! `runi compile --emit rust`. `tests/oracles/emit` builds the crates, and runs them.
 
 use crate::support::Space;
 

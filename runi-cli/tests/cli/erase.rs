@@ -1,4 +1,4 @@
-//! `runi erase`. `.ci/erasure` checks the same with other readers, PostgreSQL and an object store.
+//! `runi erase`. `tests/oracles/erasure` checks the same with other readers, PostgreSQL and an object store.
 
 use crate::support::{CommandResult, Space};
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 #![cfg(unix)]
 
-use crate::support::{CommandResult, Space, needs_all_tests, skip};
+use crate::support::{CommandResult, Space, as_root, skip};
 use std::fmt::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -404,16 +404,6 @@ fn a_removed_output_directory_exits_with_4() {
     assert_eq!(space.leftovers(), Vec::<String>::new());
     space.runi(&["run"]).exits(0);
     assert_complete(&space);
-}
-
-/// A command for root. In CI, `sudo` needs no password.
-pub fn as_root(program: &str) -> Command {
-    if !needs_all_tests() {
-        return Command::new(program);
-    }
-    let mut command = Command::new("sudo");
-    command.args(["-n", program]);
-    command
 }
 
 /// A small file system. It is unmounted at the end of the test.

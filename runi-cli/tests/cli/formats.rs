@@ -28,21 +28,21 @@ fn check(format: &str) -> CommandResult {
 fn problems_for_people() {
     let done = check("human");
     assert_eq!(done.stdout, "", "messages go to stderr");
-    insta::assert_snapshot!(stable(&done.stderr));
+    test_support::assert_snapshot!(stable(&done.stderr));
 }
 
 #[test]
 fn problems_in_concise_format() {
     let done = check("concise");
     assert_eq!(done.stderr, "");
-    insta::assert_snapshot!(done.stdout);
+    test_support::assert_snapshot!(done.stdout);
 }
 
 #[test]
 fn problems_as_json() {
     let done = check("json");
     assert_eq!(done.stderr, "");
-    insta::assert_snapshot!(done.stdout);
+    test_support::assert_snapshot!(done.stdout);
     let problems = done.array();
     for problem in &problems {
         for key in ["code", "severity", "message", "path"] {
@@ -94,12 +94,12 @@ fn problems_as_sarif_have_the_required_structure() {
                 >= (number("startLine"), number("startColumn"))
         );
     }
-    insta::assert_snapshot!(serde_json::to_string_pretty(results).unwrap());
+    test_support::assert_snapshot!(serde_json::to_string_pretty(results).unwrap());
 }
 
 #[test]
 fn problems_as_annotations() {
-    insta::assert_snapshot!(check("github").stdout);
+    test_support::assert_snapshot!(check("github").stdout);
 }
 
 #[test]
@@ -176,14 +176,14 @@ fn a_run_for_people() {
     let space = Space::orders();
     let done = space.runi(&["run"]).exits(0);
     assert_eq!(done.stderr, "");
-    insta::assert_snapshot!(stable(&done.stdout));
+    test_support::assert_snapshot!(stable(&done.stdout));
 }
 
 #[test]
 fn tests_for_people_and_for_machines() {
     let space = Space::orders();
     let done = space.runi(&["test"]).exits(0);
-    insta::assert_snapshot!(stable(&format!("{}---\n{}", done.stdout, done.stderr)));
+    test_support::assert_snapshot!(stable(&format!("{}---\n{}", done.stdout, done.stderr)));
     let results = space.runi(&["test", "--format", "json"]).exits(0).array();
     assert_eq!(results.len(), 2);
     space.replace(
@@ -192,7 +192,7 @@ fn tests_for_people_and_for_machines() {
         "| 1        | huge  |",
     );
     let failed = space.runi(&["test"]).exits(1);
-    insta::assert_snapshot!("a_failed_example", stable(&failed.stdout));
+    test_support::assert_snapshot!("a_failed_example", stable(&failed.stdout));
 }
 
 #[test]
@@ -265,9 +265,9 @@ fn runs_are_listed_newest_first_and_a_changed_log_is_detected() {
 fn lineage_in_every_format() {
     let space = Space::orders();
     let show = |format: &str| space.runi(&["lineage", "--format", format]).exits(0).stdout;
-    insta::assert_snapshot!("lineage_human", show("human"));
-    insta::assert_snapshot!("lineage_dot", show("dot"));
-    insta::assert_snapshot!("lineage_mermaid", show("mermaid"));
+    test_support::assert_snapshot!("lineage_human", show("human"));
+    test_support::assert_snapshot!("lineage_dot", show("dot"));
+    test_support::assert_snapshot!("lineage_mermaid", show("mermaid"));
     let value: Value = serde_json::from_str(&show("json")).unwrap();
     assert_eq!(value[0]["scenario"], "clean-orders");
     let one = space
@@ -283,7 +283,7 @@ fn lineage_in_every_format() {
                 .all(|column| column["column"] == "email")
         );
     }
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         "lineage_of_a_column",
         space
             .runi(&["lineage", "clean-orders", "--column", "email"])
@@ -296,7 +296,7 @@ fn lineage_in_every_format() {
 fn pipelines_in_every_format() {
     let space = Space::orders();
     let show = |emit: &str| space.runi(&["compile", "--emit", emit]).exits(0).stdout;
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         "plan",
         show("plan")
             .lines()
@@ -304,8 +304,8 @@ fn pipelines_in_every_format() {
             .collect::<Vec<_>>()
             .join("\n")
     );
-    insta::assert_snapshot!("dot", show("dot"));
-    insta::assert_snapshot!("mermaid", show("mermaid"));
+    test_support::assert_snapshot!("dot", show("dot"));
+    test_support::assert_snapshot!("mermaid", show("mermaid"));
     let value: Value = serde_json::from_str(&show("json")).unwrap();
     assert_eq!(value[0]["slug"], "clean-orders");
     assert!(!space.exists("out"), "compiling runs nothing");
@@ -367,7 +367,7 @@ fn the_hash_ignores_layout_and_comments() {
 #[test]
 fn the_catalog_for_people_and_for_machines() {
     let space = Space::orders();
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         "catalog",
         space.runi(&["contract", "catalog"]).exits(0).stdout
     );

@@ -126,7 +126,7 @@ fn manual_parts_are_kept_when_the_source_changes() {
         "Changed contracts/order.contract",
         "Kept parts that order.go does not contain: @version; @owner; @rule \"round\"; email: @mask",
     ]);
-    insta::assert_snapshot!(space.text(path));
+    test_support::assert_snapshot!(space.text(path));
     space.runi(&["check"]).exits(0);
     space
         .runi(&["contract", "gen", "order.go", "--check"])

@@ -245,7 +245,7 @@ fn every_example_runs() {
     let helps = helps();
     let all: Vec<&str> = helps.iter().flat_map(|(_, help)| examples(help)).collect();
     assert!(all.len() > 40, "{all:?}");
-    // `.ci/databases` and `.ci/artifacts` run those that need a server, and the tests of clusters those that need a cluster.
+    // `tests/oracles/databases` and `tests/oracles/artifacts` run those that need a server, and the tests of clusters those that need a cluster.
     let needs_server = |example: &&str| {
         example.contains("postgres://")
             || example.contains("kafka://")

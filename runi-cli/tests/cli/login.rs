@@ -1,4 +1,4 @@
-//! Logins with an identity provider. `.ci/logins` also uses one that others wrote.
+//! Logins with an identity provider. `tests/oracles/cluster` also uses one that others wrote.
 
 use crate::cluster::Cluster;
 use crate::support::Space;

@@ -1,4 +1,4 @@
-//! Plugins, with small components that are written as text. `.ci/plugins` tests the templates, and connectors with a server.
+//! Plugins, with small components that are written as text. `tests/oracles/plugins` tests the templates, and connectors with a server.
 
 mod hostile;
 mod supply;

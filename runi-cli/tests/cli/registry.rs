@@ -1,4 +1,4 @@
-//! Registries on the network, also those that fail. `.ci/artifacts` uses a real one.
+//! Registries on the network, also those that fail. `tests/oracles/artifacts` uses a real one.
 
 mod server;
 

@@ -1,4 +1,4 @@
-//! `runi repl` without a terminal. `oracles/repl.py` tests it with one.
+//! `runi repl` without a terminal. `tests/oracles/repl` tests it with one.
 
 use crate::support::{CommandResult, Space};
 use serde_json::{Value, json};

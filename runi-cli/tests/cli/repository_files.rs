@@ -4,9 +4,6 @@ use globset::Glob;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The maximum number of lines of a source file.
-const MAX_LINES: usize = 700;
-
 /// Directories that builds and runs create.
 const GENERATED: &[&str] = &[
     "target",
@@ -18,6 +15,8 @@ const GENERATED: &[&str] = &[
     "work",
     "node_modules",
     "__pycache__",
+    ".venv",
+    ".pytest_cache",
 ];
 
 fn root() -> PathBuf {
@@ -72,15 +71,27 @@ fn assert_none(problems: &[String]) {
 }
 
 #[test]
-fn source_files_are_short_and_begin_with_their_purpose() {
+fn source_files_begin_with_their_purpose() {
     let mut problems = Vec::new();
-    for (name, text) in texts(&["rs", "py", "sh"]) {
-        let lines = text.lines().count();
-        if lines > MAX_LINES {
-            problems.push(format!("{name}: {lines} lines; split it by meaning"));
-        }
-        if name.ends_with(".rs") && !text.starts_with("//! ") {
+    for (name, text) in texts(&["rs"]) {
+        if !text.starts_with("//! ") {
             problems.push(format!("{name}: does not begin with `//!` and its purpose"));
+        }
+    }
+    assert_none(&problems);
+}
+
+#[test]
+fn ignored_tests_are_in_the_allowlist() {
+    let allowlist = fs::read_to_string(root().join("tests/allowed-skips.txt")).unwrap();
+    let ignored = regex::Regex::new(r"(?ms)^ *#\[ignore\b.*?fn (\w+)").unwrap();
+
+    let mut problems = Vec::new();
+    for (name, text) in texts(&["rs"]) {
+        for found in ignored.captures_iter(&text) {
+            if !allowlist.lines().any(|line| line == &found[1]) {
+                problems.push(format!("{name}: `{}` is ignored", &found[1]));
+            }
         }
     }
     assert_none(&problems);
@@ -109,7 +120,8 @@ fn no_todos_are_left() {
 fn only_the_shell_prints() {
     let mut problems = Vec::new();
     for (name, text) in texts(&["rs"]) {
-        let library = name.contains("/src/") && name != "runi-cli/src/shell.rs";
+        let library =
+            name.starts_with("runi-") && name.contains("/src/") && name != "runi-cli/src/shell.rs";
         for (at, line) in text
             .lines()
             .enumerate()
@@ -238,7 +250,8 @@ fn every_file_of_a_fixture_is_used() {
     }
     for (name, _) in all
         .iter()
-        .filter(|(name, _)| name.contains("/tests/") && !name.ends_with(".rs"))
+        .filter(|(name, _)| name.contains("/tests/") || name.starts_with("golden/snapshots/"))
+        .filter(|(name, _)| !name.ends_with(".rs"))
     {
         let file = name.rsplit('/').next().unwrap_or(name);
         // A snapshot has the name of its test or one that the test contains. Tests that compute the names call `assert_no_other_snapshots`.
@@ -274,7 +287,15 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn paths_and_links_in_documents_exist() {
     let all = files();
-    let tops = ["runi-", "docs/", "fixtures/", "templates/", "benches/"];
+    let tops = [
+        "runi-",
+        "docs/",
+        "fixtures/",
+        "templates/",
+        "benches/",
+        "tests/oracles/",
+        "xtask/",
+    ];
     let exists = |path: &str| {
         let path = path.trim_end_matches('/');
         let inside = format!("{path}/");

@@ -259,19 +259,7 @@ impl Space {
     }
 }
 
-/// Reports that a test is skipped. Where [`needs_all_tests`], it fails instead.
-pub fn skip(reason: &str) {
-    assert!(
-        !needs_all_tests(),
-        "this test must not be skipped: {reason}"
-    );
-    eprintln!("skipped: {reason}");
-}
-
-/// Whether no test may be skipped. CI sets this variable on Linux.
-pub fn needs_all_tests() -> bool {
-    std::env::var("RUNI_NEEDS_ALL_TESTS").is_ok_and(|value| value == "true")
-}
+pub use test_support::{as_root, skip};
 
 /// One row: column → text.
 pub type Row = BTreeMap<String, Option<String>>;

@@ -1,4 +1,4 @@
-//! `runi synth`. `.ci/synthetic` lets other programs check the rows of the same contracts.
+//! `runi synth`. `tests/oracles/synthetic` lets other programs check the rows of the same contracts.
 
 use crate::support::Space;
 use runi_engine::sql::DataFusionEngine;
@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
-const SHOP: &str = include_str!("../../../oracles/synthetic/contracts/shop.contract");
+const SHOP: &str = include_str!("../../../tests/oracles/synthetic/shop/contracts/shop.contract");
 
 const LOAD: &str = r#"Feature: Shop
 

@@ -1,4 +1,4 @@
-//! What `runi run` tells receivers of telemetry. `.ci/telemetry` lets other programs read the same.
+//! What `runi run` tells receivers of telemetry. `tests/oracles/telemetry` lets other programs read the same.
 
 use crate::support::{CommandResult, Space};
 use serde_json::{Value, json};

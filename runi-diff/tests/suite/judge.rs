@@ -220,7 +220,7 @@ fn errors_in_the_settings_are_reported() {
         .iter()
         .map(|d| format!("{} {}", d.code, d.message))
         .collect();
-    insta::assert_snapshot!(found.join("\n"));
+    test_support::assert_snapshot!(found.join("\n"));
 }
 
 #[test]
@@ -505,5 +505,5 @@ fn denied_changes_and_warnings_have_help() {
             .all(|finding| !finding.help.is_empty()),
         "{lines:?}"
     );
-    insta::assert_snapshot!(lines.join("\n"));
+    test_support::assert_snapshot!(lines.join("\n"));
 }

@@ -15,7 +15,6 @@ mod rules_support;
 mod run;
 mod sink;
 mod source;
-mod source_formats;
 mod sql_canonical;
 mod sql_expr;
 mod sql_failures;

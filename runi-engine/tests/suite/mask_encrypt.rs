@@ -1,4 +1,4 @@
-//! The mask `encrypt`. `oracles/encryption.py` has computed the known values.
+//! The mask `encrypt`. `tests/oracles/encryption/test_encryption.py` has computed the known values.
 
 use crate::mask_known::column;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringViewArray};

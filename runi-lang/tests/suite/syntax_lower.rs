@@ -65,7 +65,7 @@ fn the_example_contract_lowers() {
     );
     let (file, diagnostics) = lower::contracts("contracts/trade.contract", &parsed);
     assert_eq!(diagnostics, []);
-    insta::assert_debug_snapshot!(file);
+    test_support::assert_snapshot!(format!("{file:#?}"));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn the_example_feature_lowers() {
     let parsed = parse(include_str!("syntax_data/trades.dsl"), FileKind::Feature);
     let (file, diagnostics) = lower::feature("features/trades.dsl", &parsed);
     assert_eq!(diagnostics, []);
-    insta::assert_debug_snapshot!(file);
+    test_support::assert_snapshot!(format!("{file:#?}"));
 }
 
 #[test]

@@ -230,6 +230,6 @@ fn long_hostile_texts_are_parsed_in_linear_time() {
 
 #[test]
 fn the_examples_are_formatted() {
-    insta::assert_snapshot!(fmt::format(CONTRACT, FileKind::Contract));
-    insta::assert_snapshot!(fmt::format(FEATURE, FileKind::Feature));
+    test_support::assert_snapshot!(fmt::format(CONTRACT, FileKind::Contract));
+    test_support::assert_snapshot!(fmt::format(FEATURE, FileKind::Feature));
 }

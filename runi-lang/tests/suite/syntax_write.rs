@@ -71,7 +71,7 @@ fn errors_name_the_part_that_cannot_be_written() {
         ..plain("Trade")
     };
     let says = |contract: &Contract| write::contract(contract).unwrap_err().to_string();
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         [
             says(&Contract {
                 name: "Two words".to_owned(),
@@ -150,5 +150,5 @@ fn the_example_contract_round_trips() {
     let contracts = read(text);
     let written = write::file(&contracts).unwrap();
     assert_eq!(read(&written), contracts);
-    insta::assert_snapshot!(written);
+    test_support::assert_snapshot!(written);
 }

@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { createRequire } from 'node:module'
 
-const require = createRequire(`${process.cwd()}/`)
+const require = createRequire(import.meta.url)
 const mock = require('@sigstore/mock')
 const pkijs = require('pkijs')
 

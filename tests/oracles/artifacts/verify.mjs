@@ -4,7 +4,7 @@ import { createPublicKey } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 
-const require = createRequire(`${process.cwd()}/`)
+const require = createRequire(import.meta.url)
 const { bundleFromJSON } = require('@sigstore/bundle')
 const { TrustedRoot } = require('@sigstore/protobuf-specs')
 const { toSignedEntity, toTrustMaterial, Verifier } = require('@sigstore/verify')

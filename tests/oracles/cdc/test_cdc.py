@@ -1,24 +1,30 @@
-"""Follows tables of PostgreSQL. Called by `.ci/cdc`.
+"""Change data capture from PostgreSQL. Replicas must equal their source table."""
 
-The followers must equal their table as `psql` reads it. The tests change the server, so they run one after the other.
-"""
-
-import argparse
+import functools
 import os
 import random
 import re
 import shutil
 import sqlite3
 import subprocess
-import tempfile
 import threading
 import time
-from pathlib import Path
 
-import workspace
-from workspace import PATIENCE, PSQL, delta, manifest, sql
+import pytest
 
-ORDERS = "create table shop.orders (id int primary key, amount int, state text, note text)"
+from support.workspace import (
+    COMMAND_TIMEOUT_SECONDS,
+    PSQL,
+    Workspace,
+    delta,
+    manifest,
+    sql,
+)
+
+KILLS = 5
+ORDERS = (
+    "create table shop.orders (id int primary key, amount int, state text, note text)"
+)
 FIELDS = "id int64 @required\n  amount int64 @required @range(min=0)\n  state string @required\n  note string"
 FOLLOWS = 'contract=Row, mode=merge, delete="_deleted"'
 DELTA = f'@sink(type=delta, path="out/orders", name=lake, {FOLLOWS})'
@@ -31,59 +37,89 @@ def contracts(fields):
     return f"{change}\nContract: Row\n  @key(id, duplicates=keep_last)\n  {fields}\n"
 
 
-class Space(workspace.Workspace):
+class Follower(Workspace):
     """A workspace that follows `shop.orders`."""
 
-    def __init__(self, args, root, lines=(DELTA,), fields=FIELDS, url=None):
+    def __init__(self, runi, postgres, root, lines=(DELTA,), fields=FIELDS, url=None):
         source = '@source(type=postgres, connection=shop, table="shop.orders", contract=Change, stream=true) as orders'
         files = {
-            "Runi.toml": manifest("cdc", url or args.url),
+            "Runi.toml": manifest("cdc", url or postgres.url),
             "contracts/orders.contract": contracts(fields),
-            "features/follow.dsl": "Feature: Follow\n\nScenario: Follow\n" + "".join(f"  {line}\n" for line in [source, *lines]),
+            "features/follow.dsl": "Feature: Follow\n\nScenario: Follow\n"
+            + "".join(f"  {line}\n" for line in [source, *lines]),
         }
-        super().__init__(args.runi, root, files, {"SHOP_PASSWORD": args.password})
+        super().__init__(runi, root, files, {"SHOP_PASSWORD": postgres.password})
 
     def rows(self, columns="id, amount, state, note"):
-        return text_of([row[name] for name in columns.split(", ")] for row in delta(self.root / "out/orders").to_pylist())
+        return text_of(
+            [row[name] for name in columns.split(", ")]
+            for row in delta(self.root / "out/orders").to_pylist()
+        )
 
-    def catch_up(self, *args, reloads=None, columns="id, amount, state, note", table="shop.orders where amount >= 0"):
+    def catch_up(
+        self,
+        *args,
+        reloads=None,
+        columns="id, amount, state, note",
+        table="shop.orders where amount >= 0",
+    ):
         """Runs the stream, and compares. `reloads` is the reason for a new snapshot, if there must be one."""
-        said = self.run("run", *args)
-        assert (reloads or "read again") in said if reloads else "read again" not in said, said
-        assert self.rows(columns) == sql(f"select {columns} from {table} order by id"), said
-        return said
+        output = self.run("run", *args)
+        assert (
+            (reloads or "read again") in output
+            if reloads
+            else "read again" not in output
+        ), output
+        assert self.rows(columns) == sql(
+            f"select {columns} from {table} order by id"
+        ), output
+        return output
 
 
 def text_of(rows):
     """Rows as `psql` prints them."""
-    return "\n".join("|".join("" if value is None else str(value) for value in row) for row in sorted(map(list, rows), key=lambda row: row[0]))
+    return "\n".join(
+        "|".join("" if value is None else str(value) for value in row)
+        for row in sorted(map(list, rows), key=lambda row: row[0])
+    )
 
 
 def until(holds):
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + COMMAND_TIMEOUT_SECONDS
     while not holds():
         assert time.monotonic() < end, "this never happened"
         time.sleep(0.05)
 
 
-def says(process, output, text):
+def wait_for_output(process, stream, text):
     """Waits until a process prints this text."""
-    timer, said = threading.Timer(PATIENCE, process.kill), ""
+    timer, output = threading.Timer(COMMAND_TIMEOUT_SECONDS, process.kill), ""
     timer.start()
-    while text not in said and (line := output.readline()):
-        said += line
+    while text not in output and (line := stream.readline()):
+        output += line
     timer.cancel()
-    assert text in said, f"`{text}` is not in:\n{said}{process.stderr.read()}"
+    assert text in output, f"`{text}` is not in:\n{output}{process.stderr.read()}"
 
 
-def restart(mode):
-    data = sql("show data_directory")
-    as_user = ["setpriv", "--reuid=nobody", "--clear-groups"] if os.getuid() == 0 else []
-    subprocess.run([*as_user, "pg_ctl", "restart", "--pgdata", data, "--mode", mode, "--log", "log", "--silent"], cwd=Path(data).parent, check=True)
+@pytest.fixture
+def follower(runi, postgres):
+    """Creates workspaces that replicate `shop.orders`."""
+    # Autovacuum would consume the transaction IDs that one test counts.
+    postgres.restart(wal_level="logical", autovacuum="off")
+    sql("create schema shop")
+    return functools.partial(Follower, runi, postgres)
 
 
 def publish(*statements):
-    sql("; ".join([*(statements or [ORDERS]), "alter table shop.orders replica identity full", "create publication runi for table shop.orders"]))
+    sql(
+        "; ".join(
+            [
+                *(statements or [ORDERS]),
+                "alter table shop.orders replica identity full",
+                "create publication runi for table shop.orders",
+            ]
+        )
+    )
 
 
 def slot(column):
@@ -94,136 +130,225 @@ def kill(process):
     """The server may still work on its last statement."""
     process.kill()
     process.communicate()
-    until(lambda: sql("select count(*) from pg_stat_activity where application_name = 'runi'") == "0")
+    until(
+        lambda: (
+            sql("select count(*) from pg_stat_activity where application_name = 'runi'")
+            == "0"
+        )
+    )
 
 
 class Transaction:
     """A transaction that stays open."""
 
     def __init__(self, statement):
-        self.psql = subprocess.Popen(PSQL, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        print(f"begin; {statement}; select pg_current_xact_id();", file=self.psql.stdin, flush=True)
+        self.psql = subprocess.Popen(
+            PSQL, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
+        print(
+            f"begin; {statement}; select pg_current_xact_id();",
+            file=self.psql.stdin,
+            flush=True,
+        )
         self.id = int(self.psql.stdout.readline())
 
     def commit(self):
         self.psql.communicate("commit;")
 
 
-def setup(args, root):
+@pytest.mark.fast
+def test_errors_explain_the_server_setup(follower, postgres, tmp_path):
     """Each message names the statement that leads to the next one."""
-    sql(f"{ORDERS}; insert into shop.orders values (1, 5, 'new', null); alter table shop.orders enable row level security")
-    sql(f"create role \"Ann\" login password '{args.password}'; grant usage on schema shop to \"Ann\"")
-    space = Space(args, root, url=args.url.replace("tests@", "Ann@"))
+    sql(
+        f"{ORDERS}; insert into shop.orders values (1, 5, 'new', null); alter table shop.orders enable row level security"
+    )
+    sql(
+        f'create role "Ann" login password \'{postgres.password}\'; grant usage on schema shop to "Ann"'
+    )
+    workspace = follower(tmp_path, url=postgres.url.replace("tests@", "Ann@"))
 
     def correct(code):
-        said = space.run("run", exit=4)
-        assert code in said, said
-        sql(re.search(r"run `([^`]+)`", said)[1])
+        output = workspace.run("run", exit=4)
+        assert code in output, output
+        sql(re.search(r"run `([^`]+)`", output)[1])
 
-    if sql("show wal_level") != "logical":
-        correct("E2201")
-        restart("fast")
+    postgres.restart(wal_level="replica")
+    correct("E2201")
+    postgres.restart()
     for code in ["E2202", "E2202", "E2204", "E2203", "E2202"]:
         correct(code)
-    space.catch_up()
-    for change in ["drop table shop.orders", "set table shop.orders where (id > 1)", "set (publish = 'insert')"]:
-        sql(f"alter publication runi {change}; update shop.orders set amount = amount + 1")
+    workspace.catch_up()
+    for change in [
+        "drop table shop.orders",
+        "set table shop.orders where (id > 1)",
+        "set (publish = 'insert')",
+    ]:
+        sql(
+            f"alter publication runi {change}; update shop.orders set amount = amount + 1"
+        )
         correct("E2203")
-        space.catch_up(reloads="publication")
+        workspace.catch_up(reloads="publication")
 
 
-def workload(args, root):
+def test_random_transactions_with_crashes(follower, postgres, seed, tmp_path):
     """Random transactions, while the stream is killed and the server crashes. Each of them keeps the sum of the amounts."""
     publish(ORDERS, "alter table shop.orders alter note set storage external")
     fill = "insert into shop.orders select id, 100, 'new', repeat(md5(id::text), id % 3 * 100) from generate_series(1, 60) id"
     sql(fill)
-    local = f'@sink(type=sqlite, path="out/shop.db", table="orders", name=local, {FOLLOWS})'
-    space = Space(args, root, [COPY, local, "@step(name=Open)", "  @do keep where state <> 'closed'", DELTA])
-    draw, is_done = random.Random(args.seed), threading.Event()
-    some = lambda: f"(select id from shop.orders order by md5(id || '{draw.random()}') limit 1)"
+    local = (
+        f'@sink(type=sqlite, path="out/shop.db", table="orders", name=local, {FOLLOWS})'
+    )
+    workspace = follower(
+        tmp_path,
+        [COPY, local, "@step(name=Open)", "  @do keep where state <> 'closed'", DELTA],
+    )
+    draw, is_done = random.Random(seed), threading.Event()
+    some = lambda: (
+        f"(select id from shop.orders order by md5(id || '{draw.random()}') limit 1)"
+    )
     free = lambda: draw.randrange(100, 10**9)
     changes = [
-        lambda: f"update shop.orders set amount = amount + 1 where id = {some()}; update shop.orders set amount = amount - 1 "
-        "where id = (select id from shop.orders order by amount desc, id limit 1)",
+        lambda: (
+            f"update shop.orders set amount = amount + 1 where id = {some()}; update shop.orders set amount = amount - 1 "
+            "where id = (select id from shop.orders order by amount desc, id limit 1)"
+        ),
         lambda: f"update shop.orders set id = {free()} where id = {some()}",
-        lambda: f"update shop.orders set state = '{draw.choice(['new', 'paid', 'closed'])}' where id = {some()}",
-        lambda: f"insert into shop.orders values ({free()}, 0, 'new', repeat('n', {draw.choice([1, 5000])}))",
-        lambda: "delete from shop.orders where id = (select min(id) from shop.orders where amount = 0)",
-        lambda: f"savepoint s; delete from shop.orders where id = {some()}; rollback to s",
+        lambda: (
+            f"update shop.orders set state = '{draw.choice(['new', 'paid', 'closed'])}' where id = {some()}"
+        ),
+        lambda: (
+            f"insert into shop.orders values ({free()}, 0, 'new', repeat('n', {draw.choice([1, 5000])}))"
+        ),
+        lambda: (
+            "delete from shop.orders where id = (select min(id) from shop.orders where amount = 0)"
+        ),
+        lambda: (
+            f"savepoint s; delete from shop.orders where id = {some()}; rollback to s"
+        ),
     ]
 
     def write():
         while not is_done.wait(0.05):
-            each = lambda: f"truncate shop.orders; {fill}" if draw.random() < 0.005 else draw.choice(changes)()
-            script = "".join(f"begin; {each()}; {each()}; {draw.choice(['commit'] * 5 + ['rollback'])};" for _ in range(3))
+            each = lambda: (
+                f"truncate shop.orders; {fill}"
+                if draw.random() < 0.005
+                else draw.choice(changes)()
+            )
+            script = "".join(
+                f"begin; {each()}; {each()}; {draw.choice(['commit'] * 5 + ['rollback'])};"
+                for _ in range(3)
+            )
             subprocess.run(PSQL, input=script, text=True, capture_output=True)
 
-    writer, pause = threading.Thread(target=write), random.Random(args.seed)
+    writer, pause = threading.Thread(target=write), random.Random(seed)
     writer.start()
     try:
-        for attempt in range(args.kills):
-            process = space.start("run", "--follow")
+        for attempt in range(KILLS):
+            process = workspace.start("run", "--follow")
             # The first kills hit the snapshot, and the later ones a stream that has committed.
             for _ in range(min(attempt // 2, 2)):
-                says(process, process.stdout, " batch ")
-            if attempt == args.kills - 1:
-                restart("immediate")
-                says(process, process.stderr, "Retry")
+                wait_for_output(process, process.stdout, " batch ")
+            if attempt == KILLS - 1:
+                postgres.pg_ctl("restart", "--mode=immediate")
+                wait_for_output(process, process.stderr, "Retry")
                 loads = sql("select count(*) from runi.loads")
                 until(lambda: sql("select count(*) from runi.loads") != loads)
             time.sleep(pause.random() * 0.5)
             assert process.poll() is None, process.communicate()
             kill(process)
             if sql("select to_regclass('shop.copy') is not null") == "t":
-                assert sql("select sum(amount) from shop.copy") == "6000", "a transaction is half visible"
+                assert sql("select sum(amount) from shop.copy") == "6000", (
+                    "a transaction is half visible"
+                )
     finally:
         is_done.set()
         writer.join()
-        space.process.kill()
-    space.run("run")
+        workspace.process.kill()
+    workspace.run("run")
     rows = sql("select * from shop.orders order by id")
     assert sql("select * from shop.copy order by id") == rows
-    assert text_of(sqlite3.connect(root / "out/shop.db").execute("select * from orders")) == rows
-    assert space.rows() == sql("select * from shop.orders where state <> 'closed' order by id")
-    assert sql("select count(*) from pg_index where indrelid = 'shop.copy'::regclass and indisprimary") == "1"
-    assert not list(root.glob(".runi/quarantine/*/*.jsonl")), "an update is not a duplicate"
+    assert (
+        text_of(
+            sqlite3.connect(tmp_path / "out/shop.db").execute("select * from orders")
+        )
+        == rows
+    )
+    assert workspace.rows() == sql(
+        "select * from shop.orders where state <> 'closed' order by id"
+    )
+    assert (
+        sql(
+            "select count(*) from pg_index where indrelid = 'shop.copy'::regclass and indisprimary"
+        )
+        == "1"
+    )
+    assert not list(tmp_path.glob(".runi/quarantine/*/*.jsonl")), (
+        "an update is not a duplicate"
+    )
 
 
-def contracts_and_masks(args, root):
+@pytest.mark.fast
+def test_contracts_and_masks(follower, tmp_path):
     """An invalid row is quarantined once, and is not in the follower. A masked key still finds its row."""
-    publish(ORDERS, "insert into shop.orders values (1, 5, 'new', repeat(md5('a'), 9)), (2, -1, 'new', 'secret'), (3, 7, 'new', null)")
+    publish(
+        ORDERS,
+        "insert into shop.orders values (1, 5, 'new', repeat(md5('a'), 9)), (2, -1, 'new', 'secret'), (3, 7, 'new', null)",
+    )
     hashed = '@sink(type=delta, path="out/hashed", contract=Hashed, mode=merge, delete="_deleted")'
-    space = Space(args, root, [DELTA, INVALID, "@step(name=Text)", "  @do id = cast(id as varchar)", hashed])
-    space.write("contracts/hashed.contract", "Contract: Hashed\n  @key(id, duplicates=keep_last)\n  id string @required @mask(hash)\n  amount int64\n")
-    space.catch_up()
-    sql("update shop.orders set amount = -amount where id < 3; update shop.orders set amount = 8 where id = 3")
-    space.catch_up()
+    workspace = follower(
+        tmp_path,
+        [DELTA, INVALID, "@step(name=Text)", "  @do id = cast(id as varchar)", hashed],
+    )
+    workspace.write(
+        "contracts/hashed.contract",
+        "Contract: Hashed\n  @key(id, duplicates=keep_last)\n  id string @required @mask(hash)\n  amount int64\n",
+    )
+    workspace.catch_up()
+    sql(
+        "update shop.orders set amount = -amount where id < 3; update shop.orders set amount = 8 where id = 3"
+    )
+    workspace.catch_up()
     sql("delete from shop.orders where id in (1, 3)")
-    space.catch_up()
-    assert delta(root / "out/invalid").num_rows == 2
-    [row] = delta(root / "out/hashed").to_pylist()
+    workspace.catch_up()
+    assert delta(tmp_path / "out/invalid").num_rows == 2
+    [row] = delta(tmp_path / "out/hashed").to_pylist()
     assert row["amount"] == 1 and len(row["id"]) > 16, row
-    space.run("contract", "validate", "Change", "--connection", "shop", "--data", "shop.orders")
+    workspace.run(
+        "contract",
+        "validate",
+        "Change",
+        "--connection",
+        "shop",
+        "--data",
+        "shop.orders",
+    )
 
 
-def open_transactions(args, root):
+def test_open_transactions(follower, tmp_path):
     """A snapshot has a transaction that commits after its offset, and lacks one that is open. The changes have only the second."""
     publish()
-    space = Space(args, root)
-    space.catch_up()
+    workspace = follower(tmp_path)
+    workspace.catch_up()
     sql("truncate shop.orders")
-    insert = lambda id: Transaction(f"insert into shop.orders values ({id}, 1, 'new', null)")
+    insert = lambda id: Transaction(
+        f"insert into shop.orders values ({id}, 1, 'new', null)"
+    )
     transaction = insert(1)
-    process = space.start("run")
-    says(process, process.stderr, f"backend_xid = '{transaction.id}'")
+    process = workspace.start("run")
+    wait_for_output(process, process.stderr, f"backend_xid = '{transaction.id}'")
     # Runi waits twice, and takes an ID for a transaction before each time.
     for id in [2, 3]:
-        until(lambda: int(sql("select pg_snapshot_xmax(pg_current_snapshot())")) > transaction.id + 1)
+        until(
+            lambda: (
+                int(sql("select pg_snapshot_xmax(pg_current_snapshot())"))
+                > transaction.id + 1
+            )
+        )
         transaction, before = insert(id), transaction
         before.commit()
-    assert "truncated" in space.finish(process) and space.rows("id") == "1\n2"
+    assert "truncated" in workspace.finish(process) and workspace.rows("id") == "1\n2"
     transaction.commit()
-    assert "3 read so far" in space.catch_up()
+    assert "3 read so far" in workspace.catch_up()
 
 
 TYPES = {
@@ -250,82 +375,127 @@ TYPES = {
 }
 
 
-def every_type(args, root):
+@pytest.mark.fast
+def test_every_type(follower, tmp_path):
     """A value is the same in a snapshot and in a change."""
-    sql("create type shop.side as enum ('buy', 'sell'); create type shop.place as (city text, zip int); create domain shop.positive as int")
-    publish(f"create table shop.orders (id int, {', '.join(f'{name} {ty}' for name, (ty, _, _) in TYPES.items())})")
-    sql(f"insert into shop.orders values (1, {', '.join(value for _, _, value in TYPES.values())}); insert into shop.orders values (2)")
-    space = Space(args, root, fields="\n  ".join(["id int64 @required", *(f"{name} {ty}" for name, (_, ty, _) in TYPES.items())]))
-    rows = lambda: sorted(delta(root / "out/orders").to_pylist(), key=lambda row: row["id"])
-    space.run("run")
+    sql(
+        "create type shop.side as enum ('buy', 'sell'); create type shop.place as (city text, zip int); create domain shop.positive as int"
+    )
+    publish(
+        f"create table shop.orders (id int, {', '.join(f'{name} {ty}' for name, (ty, _, _) in TYPES.items())})"
+    )
+    sql(
+        f"insert into shop.orders values (1, {', '.join(value for _, _, value in TYPES.values())}); insert into shop.orders values (2)"
+    )
+    workspace = follower(
+        tmp_path,
+        fields="\n  ".join(
+            [
+                "id int64 @required",
+                *(f"{name} {ty}" for name, (_, ty, _) in TYPES.items()),
+            ]
+        ),
+    )
+    rows = lambda: sorted(
+        delta(tmp_path / "out/orders").to_pylist(), key=lambda row: row["id"]
+    )
+    workspace.run("run")
     before = rows()
     sql("update shop.orders set id = id + 10")
-    assert "read again" not in space.run("run")
-    assert len(before) == 2 and rows() == [row | {"id": row["id"] + 10} for row in before], (before, rows())
+    assert "read again" not in workspace.run("run")
+    assert len(before) == 2 and rows() == [
+        row | {"id": row["id"] + 10} for row in before
+    ], (before, rows())
 
 
-def changed_tables(args, root):
+def test_changed_tables(follower, tmp_path):
     """What changes rows without a trace in the log leads to a new snapshot."""
-    part = lambda name, values: f"create table shop.{name} {values}; alter table shop.{name} replica identity full"
-    publish(f"{ORDERS} partition by range (id)", part("low", "partition of shop.orders for values from (0) to (10)"))
+    part = lambda name, values: (
+        f"create table shop.{name} {values}; alter table shop.{name} replica identity full"
+    )
+    publish(
+        f"{ORDERS} partition by range (id)",
+        part("low", "partition of shop.orders for values from (0) to (10)"),
+    )
     sql(part("high", "(note text, state text, amount int, id int not null)"))
-    sql("insert into shop.orders values (1, 5, 'new', 'a'), (2, 5, 'new', 'b'); insert into shop.high values ('c', 'new', 5, 11)")
-    space = Space(args, root)
-    space.catch_up()
-    sql("alter table shop.orders attach partition shop.high for values from (10) to (10000)")
-    space.catch_up(reloads="partitions")
-    sql("update shop.orders set id = 12 where id = 1; alter table shop.orders add extra int default 7; update shop.orders set amount = 6")
-    assert "`extra` is not in the contract" in space.catch_up()
-    space.write("contracts/orders.contract", contracts(f"{FIELDS}\n  extra int64"))
-    space.catch_up(reloads="a contract has changed", columns="id, extra")
+    sql(
+        "insert into shop.orders values (1, 5, 'new', 'a'), (2, 5, 'new', 'b'); insert into shop.high values ('c', 'new', 5, 11)"
+    )
+    workspace = follower(tmp_path)
+    workspace.catch_up()
+    sql(
+        "alter table shop.orders attach partition shop.high for values from (10) to (10000)"
+    )
+    workspace.catch_up(reloads="partitions")
+    sql(
+        "update shop.orders set id = 12 where id = 1; alter table shop.orders add extra int default 7; update shop.orders set amount = 6"
+    )
+    assert "`extra` is not in the contract" in workspace.catch_up()
+    workspace.write("contracts/orders.contract", contracts(f"{FIELDS}\n  extra int64"))
+    workspace.catch_up(reloads="a contract has changed", columns="id, extra")
     for change, why in [
         ("truncate shop.low", "truncated"),
         ("alter table shop.orders alter amount type int using amount * 2", "columns"),
-        ("alter table shop.high replica identity default; delete from shop.orders where id = 11; alter table shop.high replica identity full", "identity"),
-        ("insert into shop.orders select id, 1, 'new', repeat('x', 4000) from generate_series(20, 1270) id", "more rows than a batch"),
+        (
+            "alter table shop.high replica identity default; delete from shop.orders where id = 11; alter table shop.high replica identity full",
+            "identity",
+        ),
+        (
+            "insert into shop.orders select id, 1, 'new', repeat('x', 4000) from generate_series(20, 1270) id",
+            "more rows than a batch",
+        ),
     ]:
         sql(change)
-        space.catch_up("--memory", "16MB", reloads=why)
+        workspace.catch_up("--memory", "16MB", reloads=why)
     # Together they are too large for one batch.
     for state in "abc":
         sql(f"update shop.orders set state = '{state}' where id % 5 = {ord(state) % 5}")
-    assert space.catch_up("--memory", "16MB").count("read so far") > 1
+    assert workspace.catch_up("--memory", "16MB").count("read so far") > 1
     sql("delete from shop.orders where id > 20; alter table shop.orders drop state")
-    assert "required field `state` is missing" in space.run("run", exit=1)
+    assert "required field `state` is missing" in workspace.run("run", exit=1)
 
 
-def locks(args, root):
+def test_locks(follower, tmp_path):
     """A statement that waits for the first connection of a snapshot must not keep the others waiting."""
     publish()
     is_locked = "select from pg_locks join pg_stat_activity using (pid) where relation = 'shop.orders'::regclass and state = 'idle in transaction'"
     wait = f"while not exists ({is_locked}) loop perform pg_stat_clear_snapshot(), pg_sleep(0.002); end loop"
-    rival = subprocess.Popen([*PSQL, "--command", f"do $$ begin {wait}; lock table shop.orders; end $$"], stderr=subprocess.DEVNULL)
+    rival = subprocess.Popen(
+        [*PSQL, "--command", f"do $$ begin {wait}; lock table shop.orders; end $$"],
+        stderr=subprocess.DEVNULL,
+    )
     try:
-        Space(args, root).catch_up()
+        follower(tmp_path).catch_up()
     finally:
         # It may have missed the snapshot.
         while rival.poll() is None:
-            sql("select pg_terminate_backend(pid) from pg_stat_activity where query like 'do $$%'")
+            sql(
+                "select pg_terminate_backend(pid) from pg_stat_activity where query like 'do $$%'"
+            )
 
 
-def copies(args, root):
+def test_second_workspace_copy(follower, tmp_path):
     """A second copy of a workspace does not take the slot away. A follower can be added."""
     publish(ORDERS, "insert into shop.orders values (1, 1, 'new'), (2, 1, 'new')")
-    first, second = Space(args, root / "first"), Space(args, root / "second")
+    first, second = follower(tmp_path / "first"), follower(tmp_path / "second")
     first.catch_up()
     sql("delete from shop.orders where id = 1")
     assert "another copy" in second.run("run", exit=1)
     first.catch_up()
-    Space(args, first.root, [COPY, DELTA]).catch_up(reloads="only some outputs")
+    follower(first.root, [COPY, DELTA]).catch_up(reloads="only some outputs")
     assert sql("select * from shop.copy") == first.rows()
     second.catch_up("--accept-gaps")
 
 
-def slots(args, root):
+def test_replication_slots(follower, tmp_path):
     """The slot moves on when only other tables change. If it is lost or the outputs differ, a snapshot also removes rows."""
-    publish(ORDERS, "create table shop.other (id int)", "insert into shop.orders select id, 1, 'new' from generate_series(1, 9) id")
-    space = Space(args, root, [DELTA, COPY])
-    space.catch_up()
+    publish(
+        ORDERS,
+        "create table shop.other (id int)",
+        "insert into shop.orders select id, 1, 'new' from generate_series(1, 9) id",
+    )
+    workspace = follower(tmp_path, [DELTA, COPY])
+    workspace.catch_up()
     sql("select pg_create_logical_replication_slot('runi_renamed', 'pgoutput')")
 
     def pass_segments(count):
@@ -333,68 +503,72 @@ def slots(args, root):
             sql("insert into shop.other values (1); select pg_switch_wal()")
         sql("checkpoint")
 
-    delete = lambda: sql("delete from shop.orders where id = (select min(id) from shop.orders)")
+    delete = lambda: sql(
+        "delete from shop.orders where id = (select min(id) from shop.orders)"
+    )
     sql("alter system set max_slot_wal_keep_size = '96MB'")
     sql("select pg_reload_conf()")
     pass_segments(5)
-    said = space.run("run", "--format", "json")
-    assert "W2207" in said and int(re.search(r'"retained_bytes": ?(\d+)', said)[1]) > 60 << 20, said
-    assert "warning[W2207]: the replication slot `runi_renamed`" in (said := space.catch_up()), said
-    sql(re.search(r"run `(select pg_drop[^`]+)`", said)[1])
+    output = workspace.run("run", "--format", "json")
+    assert (
+        "W2207" in output
+        and int(re.search(r'"retained_bytes": ?(\d+)', output)[1]) > 60 << 20
+    ), output
+    assert "warning[W2207]: the replication slot `runi_renamed`" in (
+        output := workspace.catch_up()
+    ), output
+    sql(re.search(r"run `(select pg_drop[^`]+)`", output)[1])
     assert int(slot("pg_current_wal_lsn() - restart_lsn")) < 32 << 20
-    for lose in [lambda: pass_segments(8), lambda: slot("pg_drop_replication_slot(slot_name)"), lambda: slot("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())")]:
+    for lose in [
+        lambda: pass_segments(8),
+        lambda: slot("pg_drop_replication_slot(slot_name)"),
+        lambda: slot("pg_replication_slot_advance(slot_name, pg_current_wal_lsn())"),
+    ]:
         delete()
         lose()
-        said = space.run("run", exit=1)
-        assert "E2205" in said, said
-        space.catch_up(*re.search(r"`runi run ([^`]+)`", said)[1].split(), reloads="replication slot")
+        output = workspace.run("run", exit=1)
+        assert "E2205" in output, output
+        workspace.catch_up(
+            *re.search(r"`runi run ([^`]+)`", output)[1].split(),
+            reloads="replication slot",
+        )
     # One output lacks the last batch, as after the loss of a machine.
-    shutil.copytree(root / "out", root / "before")
+    shutil.copytree(tmp_path / "out", tmp_path / "before")
     sql("insert into shop.orders values (20, 1, 'new')")
-    space.catch_up()
-    shutil.rmtree(root / "out")
-    (root / "before").rename(root / "out")
+    workspace.catch_up()
+    shutil.rmtree(tmp_path / "out")
+    (tmp_path / "before").rename(tmp_path / "out")
     sql("delete from shop.orders where id = 20")
-    space.catch_up(reloads="only some outputs")
-    assert sql("select * from shop.copy order by id") == space.rows()
-    options = ["--option", "proto_version=1", "--option", "publication_names=runi", "--fsync-interval", "0", "--status-interval", "0"]
-    rival = subprocess.Popen(["pg_recvlogical", "--dbname", "postgres", "--slot", slot("slot_name"), "--start", "--file", os.devnull, "--no-loop", *options])
+    workspace.catch_up(reloads="only some outputs")
+    assert sql("select * from shop.copy order by id") == workspace.rows()
+    options = [
+        "--option",
+        "proto_version=1",
+        "--option",
+        "publication_names=runi",
+        "--fsync-interval",
+        "0",
+        "--status-interval",
+        "0",
+    ]
+    rival = subprocess.Popen(
+        [
+            "pg_recvlogical",
+            "--dbname",
+            "postgres",
+            "--slot",
+            slot("slot_name"),
+            "--start",
+            "--file",
+            os.devnull,
+            "--no-loop",
+            *options,
+        ]
+    )
     try:
         until(lambda: slot("active") == "t")
         delete()
-        assert "E2206" in space.run("run", exit=4)
+        assert "E2206" in workspace.run("run", exit=4)
     finally:
         rival.kill()
         rival.wait()
-    sql("alter system reset max_slot_wal_keep_size")
-    sql("select pg_reload_conf()")
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runi", required=True)
-    parser.add_argument("--url", required=True)
-    parser.add_argument("--password", required=True)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--kills", type=int, default=5)
-    parser.add_argument("--half", type=int, choices=[0, 1], help="runs every second test")
-    parser.add_argument("tests", nargs="*")
-    args = parser.parse_args()
-    # `open_transactions` counts the IDs of transactions.
-    sql("alter system set autovacuum = off")
-    tests = [setup, changed_tables, workload, slots, contracts_and_masks, open_transactions, every_type, copies, locks]
-    tests = [test for at, test in enumerate(tests) if args.half in (None, at % 2) and (not args.tests or test.__name__ in args.tests)]
-    if setup not in tests:
-        sql("alter system set wal_level = logical")
-        restart("fast")
-    for test in tests:
-        until(lambda: "t" not in slot("active"))
-        slot("pg_drop_replication_slot(slot_name)")
-        sql("drop publication if exists runi; drop schema if exists shop cascade; create schema shop")
-        with tempfile.TemporaryDirectory() as directory:
-            test(args, Path(directory))
-        print(f"change data capture: {test.__name__.replace('_', ' ')}", flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The first process of the virtual machine of `.ci/unified`: `unified.sh RUNI`. It starts Runi as systemd does for a user without privileges and
+# The first process in the virtual machine of `test_cgroup_v2.py`: `init.sh RUNI`. It starts Runi as systemd does for a user without privileges and
 # `Delegate=yes`.
 set -euo pipefail
 runi="$1" groups=/sys/fs/cgroup

@@ -1,9 +1,6 @@
 // An identity provider on this machine: `node provider.mjs PORT`. It knows everybody, and all passwords are right.
-import { createRequire } from 'node:module'
-import { pathToFileURL } from 'node:url'
+import Provider from 'oidc-provider'
 
-const require = createRequire(`${process.cwd()}/`)
-const { default: Provider } = await import(pathToFileURL(require.resolve('oidc-provider')))
 const [port] = process.argv.slice(2)
 
 const account = (_, id) => ({
@@ -24,4 +21,4 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
   features: { deviceFlow: { enabled: true } },
   findAccount: account,
 })
-provider.listen(port, '127.0.0.1', () => console.log('ready'))
+provider.listen(port, '127.0.0.1')

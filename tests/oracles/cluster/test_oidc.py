@@ -1,23 +1,21 @@
-"""Logs in at a cluster with an identity provider that others wrote: on another device, in a browser on this machine, and again without anybody.
+"""OpenID Connect logins against the certified `oidc-provider` implementation."""
 
-`python3 oracles/logins.py --runi target/debug/runi --node-modules DIRECTORY`, where the directory has `oidc-provider`.
-"""
-
-import argparse
 import html.parser
 import http.cookiejar
 import json
-import os
-import pathlib
 import re
-import socket
-import subprocess
-import sys
-import tempfile
 import urllib.parse
 import urllib.request
+from pathlib import Path
 
-PROVIDER = pathlib.Path(__file__).with_name("provider.mjs")
+import pytest
+
+from support.servers import free_port, serve
+from support.workspace import (
+    Workspace,
+)
+
+PROVIDER = Path(__file__).with_name("provider.mjs")
 
 
 class Form(html.parser.HTMLParser):
@@ -38,7 +36,9 @@ class Form(html.parser.HTMLParser):
 
 def confirm(address, user_code=""):
     """Does what a person does in a browser, until there is nothing more to fill in. Returns the last page."""
-    browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor(http.cookiejar.CookieJar()))
+    browser = urllib.request.build_opener(
+        urllib.request.HTTPCookieProcessor(http.cookiejar.CookieJar())
+    )
     answers = {"login": "ada", "password": "x", "user_code": user_code}
     answer = browser.open(address, timeout=10)
     for _ in range(10):
@@ -46,71 +46,53 @@ def confirm(address, user_code=""):
         form = Form(page)
         if form.action is None:
             return page
-        fields = form.fields | {name: value for name, value in answers.items() if name in form.fields}
+        fields = form.fields | {
+            name: value for name, value in answers.items() if name in form.fields
+        }
         target = urllib.parse.urljoin(answer.url, form.action)
-        answer = browser.open(target, urllib.parse.urlencode(fields).encode(), timeout=10)
-    sys.exit(f"the provider asks again and again: {page}")
+        answer = browser.open(
+            target, urllib.parse.urlencode(fields).encode(), timeout=10
+        )
+    pytest.fail(f"the login does not finish: {page}")
 
 
-def ready(command, word, **options):
-    """Starts a program, and returns it when it has printed a word."""
-    process = subprocess.Popen(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **options)
-    printed = ""
-    while word not in printed:
-        line = process.stdout.readline()
-        if not line:
-            sys.exit(f"{command} has ended: {printed}")
-        printed += line
-    return process
+@pytest.fixture(scope="module")
+def issuer(node_modules):
+    port = free_port()
+    with serve(port, ["node", PROVIDER, str(port)]):
+        yield f"http://127.0.0.1:{port}"
 
 
-def main():
-    arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("--runi", required=True)
-    arguments.add_argument("--node-modules", required=True)
-    arguments = arguments.parse_args()
-    runi = str(pathlib.Path(arguments.runi).resolve())
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        port = free.getsockname()[1]
-    issuer = f"http://127.0.0.1:{port}"
-    started = []
-    with tempfile.TemporaryDirectory() as home:
-        admin = os.environ | {"XDG_STATE_HOME": f"{home}/admin", "NO_COLOR": "1"}
-        ada = admin | {"XDG_STATE_HOME": f"{home}/ada"}
-
-        def call(environment, *command):
-            return subprocess.run([runi, *command], env=environment, cwd=home, check=True, text=True, capture_output=True, timeout=60).stdout
-
-        try:
-            started.append(ready(["node", PROVIDER, str(port)], "ready", cwd=arguments.node_modules))
-            started.append(ready([runi, "up", "--listen", "127.0.0.1:0"], "Ready", env=admin, cwd=home))
-            login = call(admin, "auth", "trust", issuer, "--client-id", "runi").split()[1:]
-            credentials = pathlib.Path(home, "ada/runi/clusters/local.json")
-            for way in ([], ["--browser"]):
-                process = subprocess.Popen([runi, *login, *way], env=ada, cwd=home, text=True, stderr=subprocess.PIPE)
-                started.append(process)
-                line = process.stderr.readline()
-                address = re.search(r"http\S+", line).group()
-                code = re.search(r"enter (\S+)", line)
-                confirm(address, code.group(1) if code else "")
-                said = process.stderr.read()
-                assert process.wait(30) == 0 and "as `ada@example.com`, in the groups desk" in said, said
-                print(f"{'a browser on this machine' if way else 'another device'}: logged in")
-                # As if the token had expired.
-                known = json.loads(credentials.read_text())
-                credentials.write_text(json.dumps(known | {"token": "runi_expired"}))
-                call(ada, "cluster", "status")
-                assert json.loads(credentials.read_text())["token"] not in ("runi_expired", known["token"])
-                print("  and again without anybody")
-            assert issuer in call(admin, "auth", "list")
-            call(admin, "auth", "trust", "--undo", issuer)
-            refused = subprocess.run([runi, "cluster", "status"], env=ada, cwd=home, capture_output=True, text=True, timeout=60)
-            assert refused.returncode == 4, refused
-            print("refused after `runi auth trust --undo`")
-        finally:
-            for process in started:
-                process.kill()
+@pytest.fixture
+def admin(runi, tmp_path):
+    workspace = Workspace(runi, tmp_path, env={"XDG_STATE_HOME": f"{tmp_path}/admin"})
+    with workspace.cluster():
+        yield workspace
 
 
-main()
+@pytest.mark.parametrize("flow", [[], ["--browser"]], ids=["device", "browser"])
+def test_login_refresh_and_revocation(runi, admin, issuer, tmp_path, flow):
+    ada = Workspace(
+        runi, tmp_path, env={"XDG_STATE_HOME": f"{tmp_path}/ada", "NO_COLOR": "1"}
+    )
+    login = admin.stdout("auth", "trust", issuer, "--client-id", "runi").split()[1:]
+
+    process = ada.start(*login, *flow)
+    prompt = process.stderr.readline()
+    code = re.search(r"enter (\S+)", prompt)
+    confirm(re.search(r"http\S+", prompt)[0], code[1] if code else "")
+    assert "as `ada@example.com`, in the groups desk" in ada.finish(process)
+
+    # An expired token is refreshed without a prompt.
+    credentials = tmp_path / "ada/runi/clusters/local.json"
+    known = json.loads(credentials.read_text())
+    credentials.write_text(json.dumps(known | {"token": "runi_expired"}))
+    ada.run("cluster", "status")
+    assert json.loads(credentials.read_text())["token"] not in (
+        "runi_expired",
+        known["token"],
+    )
+
+    assert issuer in admin.stdout("auth", "list")
+    admin.run("auth", "trust", "--undo", issuer)
+    ada.run("cluster", "status", exit=4)

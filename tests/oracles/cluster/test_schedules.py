@@ -1,19 +1,20 @@
-"""Asks cronsim, which follows the cron of Debian, for the times of some schedules around changes of summer time.
+"""Checks `golden/schedules.json` against cronsim, which follows Debian's cron.
 
-The tests of `runi-cluster/src/schedules` replay these months, and have to start a run at exactly these times.
+The scheduler's unit tests replay these months, which span daylight saving transitions.
 """
 
-import argparse
 import json
-import sys
 from datetime import datetime, timedelta, timezone
 from itertools import takewhile
-from pathlib import Path
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, reset_tzpath
 
 from cronsim import CronSim
 
-FILE = Path(__file__).parent / "cases" / "schedules.json"
+from support.workspace import (
+    REPOSITORY,
+)
+
+FILE = REPOSITORY / "golden/schedules.json"
 DAYS = 31
 # Each zone changes its clocks in both months: at 2:00, at midnight, or by half an hour.
 MONTHS = {
@@ -32,30 +33,56 @@ PATTERNS = [
 def times(pattern, zone, start, end):
     minute, hour = pattern.split()[:2]
     if "*" not in minute + hour:
-        return takewhile(lambda time: time <= end, (time.astimezone(timezone.utc) for time in CronSim(pattern, start.astimezone(zone))))
+        return takewhile(
+            lambda time: time <= end,
+            (
+                time.astimezone(timezone.utc)
+                for time in CronSim(pattern, start.astimezone(zone))
+            ),
+        )
     # These patterns follow the clock. With a zone, cronsim loses times after a change at midnight or by half an hour, so it gets none.
     on_the_wall = lambda time: time.astimezone(zone).replace(tzinfo=None)
-    shown = set(takewhile(lambda time: time <= on_the_wall(end), CronSim(pattern, on_the_wall(start))))
-    minutes = (start + timedelta(minutes=passed) for passed in range(1, DAYS * 24 * 60 + 1))
+    shown = set(
+        takewhile(
+            lambda time: time <= on_the_wall(end), CronSim(pattern, on_the_wall(start))
+        )
+    )
+    minutes = (
+        start + timedelta(minutes=passed) for passed in range(1, DAYS * 24 * 60 + 1)
+    )
     return (time for time in minutes if on_the_wall(time) in shown)
 
 
 def case(pattern, zone, first_day):
     start = datetime.fromisoformat(first_day).replace(tzinfo=timezone.utc)
-    minutes = [(time - start) // timedelta(minutes=1) for time in times(pattern, ZoneInfo(zone), start, start + timedelta(days=DAYS))]
-    return {"pattern": pattern, "zone": zone, "start": int(start.timestamp()), "days": DAYS, "minutes": minutes}
+    minutes = [
+        (time - start) // timedelta(minutes=1)
+        for time in times(pattern, ZoneInfo(zone), start, start + timedelta(days=DAYS))
+    ]
+    return {
+        "pattern": pattern,
+        "zone": zone,
+        "start": int(start.timestamp()),
+        "days": DAYS,
+        "minutes": minutes,
+    }
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--update", action="store_true", help="write the answers into the file")
-    cases = [case(pattern, zone, day) for zone, days in MONTHS.items() for day in days for pattern in PATTERNS]
-    text = "[\n" + ",\n".join(json.dumps(one, separators=(",", ":")) for one in cases) + "\n]\n"
-    if parser.parse_args().update:
+def test_golden_times_match_cronsim(pytestconfig):
+    # Use the locked `tzdata` package instead of the system's time zones.
+    reset_tzpath([])
+    cases = [
+        case(pattern, zone, day)
+        for zone, days in MONTHS.items()
+        for day in days
+        for pattern in PATTERNS
+    ]
+    text = (
+        "[\n"
+        + ",\n".join(json.dumps(one, separators=(",", ":")) for one in cases)
+        + "\n]\n"
+    )
+
+    if pytestconfig.option.update:
         FILE.write_text(text)
-    if FILE.read_text() != text:
-        sys.exit(f"{FILE} differs from the answers of cronsim; `.ci/schedules --update` writes them")
-    print(f"{sum(len(one['minutes']) for one in cases)} times of {len(cases)} schedules are those of cronsim")
-
-
-main()
+    assert FILE.read_text() == text, "run with --update to accept the new times"

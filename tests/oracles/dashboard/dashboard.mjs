@@ -1,5 +1,6 @@
 // Uses the dashboard as an analyst does: in Chromium, on a desktop and on a phone, and with the keyboard alone. axe checks each page
-// against WCAG 2.2. It does the same with the site of `runi docs`. `.ci/dashboard` runs this. With `RUNI_SCREENSHOTS=DIR`, it stores a picture of each page.
+// against WCAG 2.2. It does the same with the site of `runi docs`.
+// `test_dashboard.py` runs one journey at a time. With `RUNI_SCREENSHOTS=DIR`, it stores a picture of each page.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -9,8 +10,8 @@ import path from "node:path";
 import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
 
-const [modules, program, scratch, executablePath] = process.argv.slice(2);
-const require = createRequire(path.join(modules, "index.js"));
+const [journey, program, scratch, executablePath] = process.argv.slice(2);
+const require = createRequire(import.meta.url);
 const { chromium } = require("playwright-core");
 const axe = require("axe-core").source;
 
@@ -126,51 +127,62 @@ async function investigate(page, first) {
   assert.equal(await page.getByRole("cell", { name: MARKUP }).count(), 1);
 }
 
-runi("run");
-const site = pathToFileURL(runi("dashboard", "--out", path.join(scratch, "site"))).href;
-await investigate(await open("desktop"), site);
-assert.equal((await crawl(await open("phone"), site, "files")).length, 6);
-console.log("the site works as files");
+async function staticSite() {
+  runi("run");
+  const site = pathToFileURL(runi("dashboard", "--out", path.join(scratch, "site"))).href;
+  await investigate(await open("desktop"), site);
+  assert.equal((await crawl(await open("phone"), site, "files")).length, 6);
+}
 
-const documentation = pathToFileURL(runi("docs")).href;
-for (const screen in SCREENS) {
-  const page = await open(screen);
-  for (const name of ["index", "tutorial", "errors/E0102", "streams"]) {
-    await page.goto(new URL(`${name}.html`, documentation).href);
-    await inspect(page, `docs-${screen}-${path.basename(name)}`, "body script");
+async function documentationSite() {
+  const documentation = pathToFileURL(runi("docs")).href;
+  for (const screen in SCREENS) {
+    const page = await open(screen);
+    for (const name of ["index", "tutorial", "errors/E0102", "streams"]) {
+      await page.goto(new URL(`${name}.html`, documentation).href);
+      await inspect(page, `docs-${screen}-${path.basename(name)}`, "body script");
+    }
+    await page.keyboard.press("/");
+    await page.keyboard.type("Masking hashes");
+    await page.waitForFunction(() => window.sections);
+    await inspect(page, `docs-${screen}-search`, "body script");
+    const inTerminal = JSON.parse(runi("docs", "Masking", "hashes", "--format", "json")).map(({ address }) => new URL(address.replace(".md", ".html"), documentation).href);
+    assert.deepEqual((await page.$$eval("#results a", (links) => links.map((link) => link.href))).slice(0, inTerminal.length), inTerminal);
+    await Promise.all([page.waitForURL(inTerminal[0]), page.keyboard.press("Enter")]);
   }
-  await page.keyboard.press("/");
-  await page.keyboard.type("Masking hashes");
-  await page.waitForFunction(() => window.sections);
-  await inspect(page, `docs-${screen}-search`, "body script");
-  const inTerminal = JSON.parse(runi("docs", "Masking", "hashes", "--format", "json")).map(({ address }) => new URL(address.replace(".md", ".html"), documentation).href);
-  assert.deepEqual((await page.$$eval("#results a", (links) => links.map((link) => link.href))).slice(0, inTerminal.length), inTerminal);
-  await Promise.all([page.waitForURL(inTerminal[0]), page.keyboard.press("Enter")]);
 }
-console.log("the documentation works as files, and finds what `runi docs WORDS` finds");
 
-await start(["up", "--listen", "127.0.0.1:0"], "stderr", /Ready/);
-runi("apply", "--wait");
-runi("catalog", "out/silver/trades", "--annotate", `known-issue=${MARKUP}`);
-const local = `${await start(["dashboard"], "stdout", /^http/)}index.html`;
-await investigate(await open("desktop"), local);
-for (const screen in SCREENS) assert.ok((await crawl(await open(screen), local, screen)).includes("machines"));
-console.log("`runi dashboard` works on a desktop and on a phone");
-
-const member = JSON.parse(fs.readFileSync(path.join(scratch, "state/runi/clusters/local.json"))).addresses[0];
-const page = await open("phone");
-await page.goto(`https://${member}`);
-await inspect(page, "sign-in");
-for (const [token, heading] of [["wrong", "alert"], [runi("auth", "token"), "status"]]) {
-  await page.getByLabel("Token").fill(token);
-  await page.getByRole("button", { name: "Sign in" }).click();
-  await page.getByRole(heading).waitFor();
+async function deploy() {
+  await start(["up", "--listen", "127.0.0.1:0"], "stderr", /Ready/);
+  runi("apply", "--wait");
+  runi("catalog", "out/silver/trades", "--annotate", `known-issue=${MARKUP}`);
 }
-assert.equal(await page.evaluate(() => document.cookie), "");
-await page.locator("footer a").click();
-await page.getByRole("button", { name: "Sign out" }).click();
-await page.getByRole("button", { name: "Sign out" }).waitFor({ state: "detached" });
-assert.equal((await page.goto(`https://${member}/dashboard/`)).status(), 401);
-console.log("people sign in and out at a member");
+
+async function liveDashboard() {
+  await deploy();
+  const local = `${await start(["dashboard"], "stdout", /^http/)}index.html`;
+  await investigate(await open("desktop"), local);
+  for (const screen in SCREENS) assert.ok((await crawl(await open(screen), local, screen)).includes("machines"));
+}
+
+async function signIn() {
+  await deploy();
+  const member = JSON.parse(fs.readFileSync(path.join(scratch, "state/runi/clusters/local.json"))).addresses[0];
+  const page = await open("phone");
+  await page.goto(`https://${member}`);
+  await inspect(page, "sign-in");
+  for (const [token, heading] of [["wrong", "alert"], [runi("auth", "token"), "status"]]) {
+    await page.getByLabel("Token").fill(token);
+    await page.getByRole("button", { name: "Sign in" }).click();
+    await page.getByRole(heading).waitFor();
+  }
+  assert.equal(await page.evaluate(() => document.cookie), "");
+  await page.locator("footer a").click();
+  await page.getByRole("button", { name: "Sign out" }).click();
+  await page.getByRole("button", { name: "Sign out" }).waitFor({ state: "detached" });
+  assert.equal((await page.goto(`https://${member}/dashboard/`)).status(), 401);
+}
+
+await { staticSite, documentationSite, liveDashboard, signIn }[journey]();
 await browser.close();
 process.exit();

@@ -1,9 +1,8 @@
-"""Writes to MariaDB, SQLite and DuckDB, and reads from them again. Called by `.ci/sql-databases`.
+"""MariaDB, SQLite and DuckDB sources and sinks, checked with their own clients.
 
-The clients of the three systems say what their tables have. Most scenarios write the same rows to all three at once.
+Most scenarios write the same rows to all three. MySQL itself is not tested.
 """
 
-import argparse
 import json
 import os
 import random
@@ -12,29 +11,51 @@ import signal
 import sys
 import time
 
-from sql_systems import SYSTEMS, Databases, contract, scenario, sinks
-from workspace import Workspace, run_together
+import pytest
+
+from support.databases import SYSTEMS, Databases, contract, scenario, sinks
+from support.workspace import (
+    Workspace,
+)
 
 ORDER = contract("Order", "id int64 @required; amount int64")
 ORDERS = 'type=csv, path="in.csv", contract=Order'
 MORE = "  @step(name=More)\n    @do  amount = amount + 1\n"
 
 
+@pytest.fixture
+def workspace(runi, tmp_path, mariadb, duckdb_cli):
+    return Databases(runi, tmp_path, mariadb.port)
+
+
 def files(contracts, scenarios, **others):
-    return {"contracts/all.contract": contracts, "features/all.dsl": "Feature: All\n" + scenarios} | others
+    return {
+        "contracts/all.contract": contracts,
+        "features/all.dsl": "Feature: All\n" + scenarios,
+    } | others
 
 
 def readers(table, name, rest=""):
     """For each system, a scenario that writes a table to `out/SYSTEM.jsonl`, and its invalid rows to `out/bad-SYSTEM.jsonl`."""
     outputs = '  @sink(type=json, path="out/{0}.jsonl")\n  @sink(type=json, path="out/bad-{0}.jsonl", on=invalid)\n'
-    return "".join(scenario(f"Read {it}", f"{it.upper()}, table={table}, contract={name}", rest + outputs.format(it)) for it in SYSTEMS)
+    return "".join(
+        scenario(
+            f"Read {it}",
+            f"{it.upper()}, table={table}, contract={name}",
+            rest + outputs.format(it),
+        )
+        for it in SYSTEMS
+    )
 
 
-def lines(space, name):
-    return [json.loads(line, parse_float=str) for line in space.read(f"out/{name}.jsonl").splitlines()]
+def lines(workspace, name):
+    return [
+        json.loads(line, parse_float=str)
+        for line in workspace.read(f"out/{name}.jsonl").splitlines()
+    ]
 
 
-def every_type(args, root):
+def test_every_type(workspace):
     """The extreme values of each type come back as they were, and other programs read the same."""
     fields = (
         "id int64 @required; flag boolean; tiny int8; big uint32; single float32; ratio float64; amount decimal(15, 4); wide decimal(38, 10); "
@@ -42,182 +63,333 @@ def every_type(args, root):
         "tags list<string>; place struct<city: string, zip: int64>; extra json; extras map<string, json>"
     )
     full = {
-        "id": -(2**63), "flag": True, "tiny": -128, "big": 2**32 - 1, "single": 16777216.0, "ratio": 0.1 + 0.2, "amount": "99999999999.9999",
-        "wide": "-1234567890123456789012345678.0123456789", "name": "Ann's \"😀\" \\n\n.print x\0 ", "raw": "00ff10", "day": "9999-12-31",
-        "at": "23:59:59.999999", "local": "0001-01-01T00:00:00.000001", "paris": "2040-10-28T02:30:00+01:00", "side": "buy",
-        "tags": ["a", 'b"c', None], "place": {"city": "Bonn", "zip": 53111}, "extra": {"b": [2**70, None], "a": "1"}, "extras": {"k": "1", "l": [1]},
+        "id": -(2**63),
+        "flag": True,
+        "tiny": -128,
+        "big": 2**32 - 1,
+        "single": 16777216.0,
+        "ratio": 0.1 + 0.2,
+        "amount": "99999999999.9999",
+        "wide": "-1234567890123456789012345678.0123456789",
+        "name": 'Ann\'s "😀" \\n\n.print x\0 ',
+        "raw": "00ff10",
+        "day": "9999-12-31",
+        "at": "23:59:59.999999",
+        "local": "0001-01-01T00:00:00.000001",
+        "paris": "2040-10-28T02:30:00+01:00",
+        "side": "buy",
+        "tags": ["a", 'b"c', None],
+        "place": {"city": "Bonn", "zip": 53111},
+        "extra": {"b": [2**70, None], "a": "1"},
+        "extras": {"k": "1", "l": [1]},
     }
     draw = random.Random(1)
     rows = [full, {"id": 0}, {"id": 1, "name": "", "raw": "", "tags": [], "extra": "1"}]
-    rows += [{"id": at, "amount": f"{draw.randrange(10**11)}.{draw.randrange(10**4)}", "single": draw.random()} for at in range(2, 2000)]
-    write = sinks("every", "contract=Every") + '  @sink(type=json, path="out/expected.jsonl", contract=Every)\n'
-    scenarios = scenario("Up", 'type=json, path="in.jsonl", contract=Every', write) + readers("every", "Every")
-    space = Databases(args, root, files(contract("Every", fields, "@key(id)"), scenarios))
-    space.write("in.jsonl", "".join(json.dumps(row) + "\n" for row in rows))
-    space.run("run")
-    assert len(lines(space, "expected")) == len(rows)
+    rows += [
+        {
+            "id": at,
+            "amount": f"{draw.randrange(10**11)}.{draw.randrange(10**4)}",
+            "single": draw.random(),
+        }
+        for at in range(2, 2000)
+    ]
+    write = (
+        sinks("every", "contract=Every")
+        + '  @sink(type=json, path="out/expected.jsonl", contract=Every)\n'
+    )
+    scenarios = scenario(
+        "Up", 'type=json, path="in.jsonl", contract=Every', write
+    ) + readers("every", "Every")
+    workspace.write_all(files(contract("Every", fields, "@key(id)"), scenarios))
+    workspace.write("in.jsonl", "".join(json.dumps(row) + "\n" for row in rows))
+    workspace.run("run")
+    assert len(lines(workspace, "expected")) == len(rows)
     for system in SYSTEMS:
-        assert lines(space, system) == lines(space, "expected"), (system, lines(space, system)[:3], lines(space, f"bad-{system}")[:3])
+        assert lines(workspace, system) == lines(workspace, "expected"), (
+            system,
+            lines(workspace, system)[:3],
+            lines(workspace, f"bad-{system}")[:3],
+        )
     query = "select id, big, wide, hex(raw), day, substr(cast(paris as char), 1, 19) from every where tiny < 0"
-    space.expect(query, [f"{-(2**63)}|{2**32 - 1}|{full['wide']}|00FF10|9999-12-31|2040-10-28 01:30:00"])
-    assert not space.leftovers(), space.leftovers()
+    workspace.expect(
+        query,
+        [
+            f"{-(2**63)}|{2**32 - 1}|{full['wide']}|00FF10|9999-12-31|2040-10-28 01:30:00"
+        ],
+    )
+    assert not workspace.leftovers(), workspace.leftovers()
 
 
-def modes(args, root):
+def test_modes(workspace):
     """After each batch, the tables have what a model in Python has. Keys that differ in their case or in a space are different keys."""
-    fields = "symbol string @required; tier int64 @required; seen timestamp(UTC) @required"
-    contracts = contract("Change", fields + "; gone boolean") + contract("Added", fields)
-    contracts += contract("Listing", fields, "@key(symbol, duplicates=keep_last, order=seen)")
-    write = sinks("whole", "contract=Added") + sinks("added", "contract=Added, mode=append")
-    write += sinks("tiers", "contract=Added, mode=replace, by=tier") + sinks("merged", 'contract=Listing, mode=merge, delete="gone"')
+    fields = (
+        "symbol string @required; tier int64 @required; seen timestamp(UTC) @required"
+    )
+    contracts = contract("Change", fields + "; gone boolean") + contract(
+        "Added", fields
+    )
+    contracts += contract(
+        "Listing", fields, "@key(symbol, duplicates=keep_last, order=seen)"
+    )
+    write = sinks("whole", "contract=Added") + sinks(
+        "added", "contract=Added, mode=append"
+    )
+    write += sinks("tiers", "contract=Added, mode=replace, by=tier") + sinks(
+        "merged", 'contract=Listing, mode=merge, delete="gone"'
+    )
     write += sinks("foreign_made", 'contract=Listing, mode=merge, delete="gone"')
-    space = Databases(args, root, files(contracts, scenario("Load", 'type=csv, path="in.csv", contract=Change', write)))
-    loose = {"mysql": "varchar(9) collate latin1_swedish_ci", "sqlite": "text collate nocase", "duckdb": "varchar collate nocase"}
+    workspace.write_all(
+        files(
+            contracts,
+            scenario("Load", 'type=csv, path="in.csv", contract=Change', write),
+        )
+    )
+    loose = {
+        "mysql": "varchar(9) collate latin1_swedish_ci",
+        "sqlite": "text collate nocase",
+        "duckdb": "varchar collate nocase",
+    }
     for system in SYSTEMS:
         # MariaDB copies the check of a column to the table in which Runi tries the values.
         check = "check (tier >= 0)" if system == "mysql" else ""
-        space.sql(system, f"create table foreign_made (symbol {loose[system]}, tier int {check})")
+        workspace.sql(
+            system,
+            f"create table foreign_made (symbol {loose[system]}, tier int {check})",
+        )
     draw, added, tiers, merged = random.Random(2), [], [], {}
     times = draw.sample(range(10, 60), 15)
     for _ in range(3):
-        batch = [(symbol, draw.randrange(4), times.pop(), draw.random() < 0.25) for symbol in draw.sample(["a", "A", "a ", "b", "é", "e"], 5)]
-        space.write("in.csv", "symbol,tier,seen,gone\n" + "".join(f'"{s}",{t},2026-01-05T10:00:{at}Z,{gone}\n' for s, t, at, gone in batch))
-        space.run("run")
+        batch = [
+            (symbol, draw.randrange(4), times.pop(), draw.random() < 0.25)
+            for symbol in draw.sample(["a", "A", "a ", "b", "é", "e"], 5)
+        ]
+        workspace.write(
+            "in.csv",
+            "symbol,tier,seen,gone\n"
+            + "".join(
+                f'"{s}",{t},2026-01-05T10:00:{at}Z,{gone}\n' for s, t, at, gone in batch
+            ),
+        )
+        workspace.run("run")
         added += batch
-        tiers = [row for row in tiers if row[1] not in {new[1] for new in batch}] + batch
-        merged |= {row[0]: row for row in batch if row[0] not in merged or merged[row[0]][2] < row[2]}
+        tiers = [
+            row for row in tiers if row[1] not in {new[1] for new in batch}
+        ] + batch
+        merged |= {
+            row[0]: row
+            for row in batch
+            if row[0] not in merged or merged[row[0]][2] < row[2]
+        }
         merged = {symbol: row for symbol, row in merged.items() if not row[3]}
-        tables = {"whole": batch, "added": added, "tiers": tiers, "merged": merged.values(), "foreign_made": merged.values()}
-        expected = sorted(f"{name}|{row[0]}|{row[1]}" for name, rows in tables.items() for row in rows)
+        tables = {
+            "whole": batch,
+            "added": added,
+            "tiers": tiers,
+            "merged": merged.values(),
+            "foreign_made": merged.values(),
+        }
+        expected = sorted(
+            f"{name}|{row[0]}|{row[1]}" for name, rows in tables.items() for row in rows
+        )
         for system in SYSTEMS:
-            found = sorted(space.sql(system, "; ".join(f"select '{name}', symbol, tier from {name}" for name in tables)))
+            found = sorted(
+                workspace.sql(
+                    system,
+                    "; ".join(
+                        f"select '{name}', symbol, tier from {name}" for name in tables
+                    ),
+                )
+            )
             assert found == expected, (system, found, expected)
 
 
-def positions(args, root):
+def test_checkpoints(workspace):
     """With `since=`, each row arrives once, and the database leaves out the old ones."""
-    event = contract("Event", "id int64 @required; seen timestamp(UTC) @required", "@key(id)")
+    event = contract(
+        "Event", "id int64 @required; seen timestamp(UTC) @required", "@key(id)"
+    )
     pairs = list(zip(SYSTEMS, SYSTEMS[1:] + SYSTEMS[:1]))
     source = "{}, table=events, contract=Event, since=seen"
-    scenarios = "".join(scenario(f"From {a}", source.format(a.upper()), sinks("copied", "contract=Event, mode=append", [b])) for a, b in pairs)
-    space = Databases(args, root, files(event, scenarios))
+    scenarios = "".join(
+        scenario(
+            f"From {a}",
+            source.format(a.upper()),
+            sinks("copied", "contract=Event, mode=append", [b]),
+        )
+        for a, b in pairs
+    )
+    workspace.write_all(files(event, scenarios))
     for system, ty in zip(SYSTEMS, ["datetime", "text", "timestamptz"]):
         rows = "(1, '2026-01-01 10:00:00'), (2, '2026-01-09 10:00:00')"
-        space.sql(system, f"create table events (id int primary key, seen {ty}); insert into events values {rows}")
-    space.run("run")
+        workspace.sql(
+            system,
+            f"create table events (id int primary key, seen {ty}); insert into events values {rows}",
+        )
+    workspace.run("run")
     for system in SYSTEMS:
         # As a text, it is before the last one.
-        later = "2026-01-09 11:00:00" if system == "mysql" else "2026-01-08 23:00:00-12:00"
-        space.sql(system, f"insert into events values (3, '{later}')")
+        later = (
+            "2026-01-09 11:00:00" if system == "mysql" else "2026-01-08 23:00:00-12:00"
+        )
+        workspace.sql(system, f"insert into events values (3, '{later}')")
     # The tables know the position, so another machine goes on from there.
-    shutil.rmtree(space.root / ".runi")
-    records = json.loads(space.finish(space.start("run", "--format", "json", "--quiet")))
-    space.expect("select id from copied order by id", ["1", "2", "3"])
+    shutil.rmtree(workspace.root / ".runi")
+    records = json.loads(
+        workspace.finish(workspace.start("run", "--format", "json", "--quiet"))
+    )
+    workspace.expect("select id from copied order by id", ["1", "2", "3"])
     assert all(record["inputs"][0]["rows"] < 3 for record in records["runs"]), records
     for system in SYSTEMS:
-        space.sql(system, "drop table copied")
-    space.run("run")
-    space.expect("select id from copied order by id", ["1", "2", "3"])
+        workspace.sql(system, "drop table copied")
+    workspace.run("run")
+    workspace.expect("select id from copied order by id", ["1", "2", "3"])
     for system in SYSTEMS:
-        space.sql(system, "drop table copied; create table copied (id bigint)")
-    space.run("run")
-    space.expect("select id from copied order by id", ["1", "2", "3"])
+        workspace.sql(system, "drop table copied; create table copied (id bigint)")
+    workspace.run("run")
+    workspace.expect("select id from copied order by id", ["1", "2", "3"])
 
 
-def emptied_by_runi(args, root):
+def test_emptied_by_runi(workspace):
     """A table from which Runi itself has deleted the last row keeps its position."""
-    contracts = contract("Change", "id int64 @required; seen int64 @required; gone boolean") + contract("Row", "id int64 @required", "@key(id)")
+    contracts = contract(
+        "Change", "id int64 @required; seen int64 @required; gone boolean"
+    ) + contract("Row", "id int64 @required", "@key(id)")
     write = sinks("kept", 'contract=Row, mode=merge, delete="gone"', ["sqlite"])
-    space = Databases(args, root, files(contracts, scenario("Load", 'type=csv, path="in.csv", contract=Change, since=seen', write)))
+    workspace.write_all(
+        files(
+            contracts,
+            scenario(
+                "Load", 'type=csv, path="in.csv", contract=Change, since=seen', write
+            ),
+        )
+    )
     for rows in ["1,1,false", "1,2,true", "1,1,false\n2,3,false"]:
-        space.write("in.csv", f"id,seen,gone\n{rows}\n")
-        space.run("run")
-    space.expect("select id from kept", ["2"], ["sqlite"])
+        workspace.write("in.csv", f"id,seen,gone\n{rows}\n")
+        workspace.run("run")
+    workspace.expect("select id from kept", ["2"], ["sqlite"])
 
 
-def foreign_keys(args, root):
+def test_foreign_keys(workspace):
     """No sink makes a foreign key delete the rows of another table."""
-    keyed, systems = contract("Order", "id int64 @required; amount int64", "@key(id)"), ["mysql", "sqlite"]
-    space = Databases(args, root, files(keyed, "", **{"in.csv": "id,amount\n1,5\n"}))
+    keyed, systems = (
+        contract("Order", "id int64 @required; amount int64", "@key(id)"),
+        ["mysql", "sqlite"],
+    )
+    workspace.write_all(files(keyed, "", **{"in.csv": "id,amount\n1,5\n"}))
     for system in systems:
-        space.sql(system, "create table orders (id bigint primary key, amount bigint); insert into orders values (1, 1); "
-                  "create table items (id bigint, foreign key (id) references orders (id) on delete cascade); insert into items values (1)")
-        space.write("features/all.dsl", "Feature: All\n" + scenario("Load", ORDERS, sinks("orders", "contract=Order", [system])))
-        space.fails("rows of the table `items`", "run")
-    space.write("features/all.dsl", "Feature: All\n" + scenario("Load", ORDERS, sinks("orders", "contract=Order, mode=merge", systems)))
-    space.run("run")
-    space.expect("select amount from orders join items using (id)", ["5"], systems)
+        workspace.sql(
+            system,
+            "create table orders (id bigint primary key, amount bigint); insert into orders values (1, 1); "
+            "create table items (id bigint, foreign key (id) references orders (id) on delete cascade); insert into items values (1)",
+        )
+        workspace.write(
+            "features/all.dsl",
+            "Feature: All\n"
+            + scenario("Load", ORDERS, sinks("orders", "contract=Order", [system])),
+        )
+        workspace.fails("rows of the table `items`", "run")
+    workspace.write(
+        "features/all.dsl",
+        "Feature: All\n"
+        + scenario(
+            "Load", ORDERS, sinks("orders", "contract=Order, mode=merge", systems)
+        ),
+    )
+    workspace.run("run")
+    workspace.expect("select amount from orders join items using (id)", ["5"], systems)
 
 
-def interrupts(args, root):
+def test_interrupts(workspace):
     """Ctrl-C stops the copy of a source that would take days."""
-    space = Databases(args, root, files(ORDER, scenario("Read", "MYSQL, table=slow, contract=Order", '  @sink(type=csv, path="out.csv")\n')))
-    space.sql("mysql", "create view slow as select seq as id, sleep(0.001) as amount from seq_1_to_1000000000")
-    process = space.start("run")
+    workspace.write_all(
+        files(
+            ORDER,
+            scenario(
+                "Read",
+                "MYSQL, table=slow, contract=Order",
+                '  @sink(type=csv, path="out.csv")\n',
+            ),
+        )
+    )
+    workspace.sql(
+        "mysql",
+        "create view slow as select seq as id, sleep(0.001) as amount from seq_1_to_1000000000",
+    )
+    process = workspace.start("run")
     is_copying = "select 1 from information_schema.processlist where db = database() and info like 'select \"id\"%'"
-    while process.poll() is None and not space.sql("mysql", is_copying):
+    while process.poll() is None and not workspace.sql("mysql", is_copying):
         time.sleep(0.1)
     process.send_signal(signal.SIGINT)
-    space.finish(process, 130)
-    assert not space.leftovers(), space.leftovers()
+    workspace.finish(process, 130)
+    assert not workspace.leftovers(), workspace.leftovers()
 
 
-def intervals(args, root):
+def test_intervals(workspace):
     """A day that runs again replaces only its own rows, even if others are equal to them."""
     text = "  @interval(day)\n{}" + sinks("orders", "contract=Order, mode=append")
     source = 'type=csv, path="in/${start}.csv", contract=Order'
     days = {f"in/2026-01-0{day}.csv": "id,amount\n1,5\n" for day in (1, 2)}
-    space = Databases(args, root, files(ORDER, scenario("Load", source, text.format("")), **days))
-    space.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
-    space.write("in/2026-01-01.csv", "id,amount\n2,6\n")
-    shutil.rmtree(space.root / ".runi")
-    space.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
-    space.expect("select id from orders", ["1", "1"])
-    space.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--again")
-    space.expect("select id from orders order by id", ["1", "2"])
+    workspace.write_all(files(ORDER, scenario("Load", source, text.format("")), **days))
+    workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
+    workspace.write("in/2026-01-01.csv", "id,amount\n2,6\n")
+    shutil.rmtree(workspace.root / ".runi")
+    workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
+    workspace.expect("select id from orders", ["1", "1"])
+    workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--again")
+    workspace.expect("select id from orders order by id", ["1", "2"])
     # A table with a new name gets no day twice, and loses none, also after it has got a new day.
-    space.expect("alter table orders rename to renamed", [])
+    workspace.expect("alter table orders rename to renamed", [])
     text = "  @interval(day)\n" + sinks("renamed", "contract=Order, mode=append")
-    for name, content in files(ORDER, scenario("Load", source, text)).items():
-        space.write(name, content)
-    space.write("in/2026-01-03.csv", "id,amount\n3,7\n")
-    space.fails("under another name", "run", "--start", "2026-01-01", "--end", "2026-01-01")
-    space.run("run", "--start", "2026-01-03", "--end", "2026-01-03")
-    space.fails("under another name", "run", "--start", "2026-01-02", "--end", "2026-01-02")
-    space.expect("select id from renamed order by id", ["1", "2", "3"])
+    workspace.write_all(files(ORDER, scenario("Load", source, text)))
+    workspace.write("in/2026-01-03.csv", "id,amount\n3,7\n")
+    workspace.fails(
+        "under another name", "run", "--start", "2026-01-01", "--end", "2026-01-01"
+    )
+    workspace.run("run", "--start", "2026-01-03", "--end", "2026-01-03")
+    workspace.fails(
+        "under another name", "run", "--start", "2026-01-02", "--end", "2026-01-02"
+    )
+    workspace.expect("select id from renamed order by id", ["1", "2", "3"])
     # Only a table without rows can get a column that each row needs.
-    space.write("in/2026-01-03.csv", "id,amount,shop\n3,7,9\n")
+    workspace.write("in/2026-01-03.csv", "id,amount,shop\n3,7,9\n")
     wider = contract("Order", "id int64 @required; amount int64; shop int64 @required")
-    for name, content in files(wider, scenario("Load", source, text)).items():
-        space.write(name, content)
+    workspace.write_all(files(wider, scenario("Load", source, text)))
     day = ["run", "--start", "2026-01-03", "--end", "2026-01-03", "--again"]
-    space.fails("`shop` must not be null", *day)
-    space.expect("delete from renamed", [])
-    space.run(*day)
-    space.expect("select shop from renamed", ["9"])
+    workspace.fails("`shop` must not be null", *day)
+    workspace.expect("delete from renamed", [])
+    workspace.run(*day)
+    workspace.expect("select shop from renamed", ["9"])
 
 
-def swapped_tables(args, root):
+def test_swapped_tables(workspace):
     """No load takes the rows of another one for its own, whichever names their tables have had."""
     source = 'type=csv, path="in/${start}.csv", contract=Order'
-    space = Databases(args, root, {f"in/2026-01-0{day}.csv": f"id,amount\n{day},5\n" for day in (1, 2, 3)})
+    workspace.write_all(
+        {f"in/2026-01-0{day}.csv": f"id,amount\n{day},5\n" for day in (1, 2, 3)}
+    )
 
     def load(table, day):
         write = "  @interval(day)\n" + sinks(table, "contract=Order, mode=append")
-        for name, content in files(ORDER, scenario("Load", source, write)).items():
-            space.write(name, content)
-        return "run", "--start", f"2026-01-0{day}", "--end", f"2026-01-0{day}", "--again"
+        workspace.write_all(files(ORDER, scenario("Load", source, write)))
+        return (
+            "run",
+            "--start",
+            f"2026-01-0{day}",
+            "--end",
+            f"2026-01-0{day}",
+            "--again",
+        )
 
-    space.run(*load("orders", 1))
-    space.expect("alter table orders rename to kept", [])
-    space.run(*load("orders", 2))
+    workspace.run(*load("orders", 1))
+    workspace.expect("alter table orders rename to kept", [])
+    workspace.run(*load("orders", 2))
     for day in (2, 3):
-        space.run(*load("kept", day))
-    space.fails("under another name", *load("kept", 1))
-    space.expect("select id from kept order by id", ["1", "2", "3"])
-    space.expect("drop table orders; alter table kept rename to orders", [])
-    space.fails("somebody has changed them", *load("orders", 2))
-    space.expect("select id from orders order by id", ["1", "2", "3"])
+        workspace.run(*load("kept", day))
+    workspace.fails("under another name", *load("kept", 1))
+    workspace.expect("select id from kept order by id", ["1", "2", "3"])
+    workspace.expect("drop table orders; alter table kept rename to orders", [])
+    workspace.fails("somebody has changed them", *load("orders", 2))
+    workspace.expect("select id from orders order by id", ["1", "2", "3"])
 
 
 # Stands for `duckdb`. At the first commit, it runs `MEANWHILE`, and kills Runi. DuckDB is the first of the three systems to commit.
@@ -241,47 +413,68 @@ program.wait()
 """
 
 
-def kills(args, root):
+def test_recovery_after_a_kill(workspace, runi, tmp_path):
     """After a kill between the decision and the commits, the next run adds the rows once, unless the table refuses them by then."""
     write = sinks("orders", "contract=Order, mode=append")
-    space = Databases(args, root, files(ORDER, scenario("Load", ORDERS, write)))
-    space.write("bin/duckdb", KILLER.format(python=sys.executable, duckdb=shutil.which("duckdb")))
-    (root / "bin/duckdb").chmod(0o755)
+    workspace.write_all(files(ORDER, scenario("Load", ORDERS, write)))
+    workspace.write(
+        "bin/duckdb",
+        KILLER.format(python=sys.executable, duckdb=shutil.which("duckdb")),
+    )
+    (tmp_path / "bin/duckdb").chmod(0o755)
 
     def kill(row, commits, meanwhile="true"):
-        space.write("in.csv", f"id,amount\n{row}\n")
-        space.run("run", exit=-9, PATH=f"{root}/bin:{os.environ['PATH']}", COMMITS=commits, MEANWHILE=meanwhile)
+        workspace.write("in.csv", f"id,amount\n{row}\n")
+        workspace.run(
+            "run",
+            exit=-9,
+            PATH=f"{tmp_path}/bin:{os.environ['PATH']}",
+            COMMITS=commits,
+            MEANWHILE=meanwhile,
+        )
 
     # Another workspace tries to write to one of the tables while the first one has claimed it.
-    rival = files(ORDER, scenario("Load", ORDERS, sinks("orders", "contract=Order", ["mysql"])), **{"in.csv": "id,amount\n9,9\n"})
-    for name, text in (rival | {"Runi.toml": space.read("Runi.toml")}).items():
-        space.write(f".rival/{name}", text)
-    kill("1,5", "no", f"cd {root}/.rival && {args.runi} run > said 2>&1")
-    assert "E0809" in space.read(".rival/said"), space.read(".rival/said")
-    space.expect("select count(*) from orders", ["0"], ["mysql"])
-    space.run("run")
-    space.expect("select id from orders", ["1"])
+    rival = files(
+        ORDER,
+        scenario("Load", ORDERS, sinks("orders", "contract=Order", ["mysql"])),
+        **{"in.csv": "id,amount\n9,9\n"},
+    )
+    for name, text in (rival | {"Runi.toml": workspace.read("Runi.toml")}).items():
+        workspace.write(f".rival/{name}", text)
+    kill("1,5", "no", f"cd {tmp_path}/.rival && {runi} run > output 2>&1")
+    assert "E0809" in workspace.read(".rival/output"), workspace.read(".rival/output")
+    workspace.expect("select count(*) from orders", ["0"], ["mysql"])
+    workspace.run("run")
+    workspace.expect("select id from orders", ["1"])
     kill("2,6", "yes")
-    space.expect("select id from orders order by id", ["1", "2"], ["duckdb"])
-    space.expect("select id from orders", ["1"], ["mysql", "sqlite"])
-    space.run("run")
-    space.expect("select id from orders order by id", ["1", "2"])
+    workspace.expect("select id from orders order by id", ["1", "2"], ["duckdb"])
+    workspace.expect("select id from orders", ["1"], ["mysql", "sqlite"])
+    workspace.run("run")
+    workspace.expect("select id from orders order by id", ["1", "2"])
     # The rows are still known as those of their run.
-    space.write("features/all.dsl", "Feature: All\n" + scenario("Load", ORDERS, MORE + write))
-    space.run("run")
-    space.expect("select id, amount from orders order by id", ["1|5", "2|7"])
+    workspace.write(
+        "features/all.dsl", "Feature: All\n" + scenario("Load", ORDERS, MORE + write)
+    )
+    workspace.run("run")
+    workspace.expect("select id, amount from orders order by id", ["1|5", "2|7"])
     kill("2,8", "no")
-    space.sql("sqlite", "create unique index once on orders (id)")
-    space.fails("the same key", "run", exit=5)
-    space.expect("select amount from orders order by amount", ["5", "7", "9"], ["mysql", "duckdb"])
-    space.expect("select amount from orders order by amount", ["5", "7"], ["sqlite"])
-    space.sql("sqlite", "drop index once")
-    space.run("run")
-    space.expect("select amount from orders order by amount", ["5", "7", "9"])
-    assert not space.leftovers(), space.leftovers()
+    workspace.sql("sqlite", "create unique index once on orders (id)")
+    workspace.fails("the same key", "run", exit=5)
+    workspace.expect(
+        "select amount from orders order by amount",
+        ["5", "7", "9"],
+        ["mysql", "duckdb"],
+    )
+    workspace.expect(
+        "select amount from orders order by amount", ["5", "7"], ["sqlite"]
+    )
+    workspace.sql("sqlite", "drop index once")
+    workspace.run("run")
+    workspace.expect("select amount from orders order by amount", ["5", "7", "9"])
+    assert not workspace.leftovers(), workspace.leftovers()
 
 
-def refusals(args, root):
+def test_rejected_loads(workspace, tmp_path):
     """A table that would change a value or lose a row gets nothing, and neither does any other output. No message has a value."""
     rounds, twice = "would round or shorten", "the same key"
     cases = [
@@ -290,8 +483,20 @@ def refusals(args, root):
         ("mysql", "string", "varchar(3)", "7777", "does not fit"),
         ("mysql", "int64", "double", "77770000000000001", rounds),
         ("mysql", "timestamp", "datetime", "7777-01-01T00:00:00.5", rounds),
-        ("mysql", "timestamp(Europe/Paris)", "datetime(6)", "7777-01-01T00:00:00Z", "has no time zone"),
-        ("mysql", "string", "varchar(9) collate utf8mb4_general_ci primary key", "a7777\nA7777", twice),
+        (
+            "mysql",
+            "timestamp(Europe/Paris)",
+            "datetime(6)",
+            "7777-01-01T00:00:00Z",
+            "has no time zone",
+        ),
+        (
+            "mysql",
+            "string",
+            "varchar(9) collate utf8mb4_general_ci primary key",
+            "a7777\nA7777",
+            twice,
+        ),
         ("mysql", "int64", "bigint) engine = MyISAM #", "7777", "without transactions"),
         ("sqlite", "decimal(20, 2)", "numeric", "777700000000000001.25", rounds),
         ("sqlite", "string", "integer", "07777", rounds),
@@ -300,119 +505,244 @@ def refusals(args, root):
         ("duckdb", "string", "integer", "x7777", "does not fit"),
         ("duckdb", "int64", "bigint primary key", "7777\n7777", twice),
     ]
-    space = Databases(args, root, {})
     for at, (system, own, theirs, cells, why) in enumerate(cases):
-        write = sinks(f"good{at}", "contract=Cell", [system]) + sinks(f"bad{at}", "contract=Cell", [system])
+        write = sinks(f"good{at}", "contract=Cell", [system]) + sinks(
+            f"bad{at}", "contract=Cell", [system]
+        )
         write += '  @sink(type=csv, path="out.csv", contract=Cell)\n'
-        for name, text in files(contract("Cell", f"cell {own}"), scenario("Load", 'type=csv, path="in.csv", contract=Cell', write)).items():
-            space.write(name, text)
-        space.write("in.csv", f"cell\n{cells}\n")
-        space.sql(system, f"create table good{at} (old int); insert into good{at} values (1); create table bad{at} (cell {theirs})\n")
-        said = space.fails(why, "run")
-        assert "7777" not in said and not (root / "out.csv").exists(), said
-        space.expect(f"select old from good{at}; select * from bad{at}", ["1"], [system])
-    assert not space.leftovers(), space.leftovers()
+        workspace.write_all(
+            files(
+                contract("Cell", f"cell {own}"),
+                scenario("Load", 'type=csv, path="in.csv", contract=Cell', write),
+            )
+        )
+        workspace.write("in.csv", f"cell\n{cells}\n")
+        workspace.sql(
+            system,
+            f"create table good{at} (old int); insert into good{at} values (1); create table bad{at} (cell {theirs})\n",
+        )
+        output = workspace.fails(why, "run")
+        assert "7777" not in output and not (tmp_path / "out.csv").exists(), output
+        workspace.expect(
+            f"select old from good{at}; select * from bad{at}", ["1"], [system]
+        )
+    assert not workspace.leftovers(), workspace.leftovers()
 
 
-def invalid_cells(args, root):
+def test_invalid_cells(workspace):
     """Cells that only their database takes for valid are quarantined."""
-    fields = "id uint64 @required; day date; flag boolean; amount decimal(6, 2); name string"
-    space = Databases(args, root, files(contract("Row", fields), readers("cells", "Row")))
+    fields = (
+        "id uint64 @required; day date; flag boolean; amount decimal(6, 2); name string"
+    )
+    workspace.write_all(files(contract("Row", fields), readers("cells", "Row")))
     good = f"({2**63 - 1}, '2026-01-05', 1, 1234.56, 'Ann')"
     tables = {
-        "mysql": ("bigint unsigned", "date", "tinyint(1)", "float", "blob", "'0000-00-00'", "x'ff'"),
+        "mysql": (
+            "bigint unsigned",
+            "date",
+            "tinyint(1)",
+            "float",
+            "blob",
+            "'0000-00-00'",
+            "x'ff'",
+        ),
         "sqlite": ("integer", "date", "boolean", "real", "text", "20260105.5", "x'ff'"),
-        "duckdb": ("hugeint", "date", "tinyint", "double", "blob", "'infinity'", "'\\xFF'"),
+        "duckdb": (
+            "hugeint",
+            "date",
+            "tinyint",
+            "double",
+            "blob",
+            "'infinity'",
+            "'\\xFF'",
+        ),
     }
     for system, (*types, day, name) in tables.items():
-        columns = ", ".join(f"{column} {ty}" for column, ty in zip(["id", "day", "flag", "amount", "name"], types))
+        columns = ", ".join(
+            f"{column} {ty}"
+            for column, ty in zip(["id", "day", "flag", "amount", "name"], types)
+        )
         bad = f"(1, {day}, 1, 1, ''), (2, null, 2, 1, ''), (3, null, 1, 0.125, ''), (4, null, 1, 1, {name})"
-        space.sql(system, f"create table cells ({columns}); insert into cells values {good}, {bad}")
-        space.sql(system, "alter table cells add column unread text; alter table cells add column neither text")
-    space.sql("mysql", f"update cells set id = {2**64 - 1} where id > 9")
-    space.run("run")
+        workspace.sql(
+            system,
+            f"create table cells ({columns}); insert into cells values {good}, {bad}",
+        )
+        workspace.sql(
+            system,
+            "alter table cells add column unread text; alter table cells add column neither text",
+        )
+    workspace.sql("mysql", f"update cells set id = {2**64 - 1} where id > 9")
+    workspace.run("run")
     for system in SYSTEMS:
-        row = {"id": 2**64 - 1 if system == "mysql" else 2**63 - 1, "day": "2026-01-05", "flag": True, "amount": "1234.56", "name": "Ann"}
-        assert lines(space, system) == [row] and len(lines(space, f"bad-{system}")) == 4, (system, lines(space, system))
+        row = {
+            "id": 2**64 - 1 if system == "mysql" else 2**63 - 1,
+            "day": "2026-01-05",
+            "flag": True,
+            "amount": "1234.56",
+            "name": "Ann",
+        }
+        assert (
+            lines(workspace, system) == [row]
+            and len(lines(workspace, f"bad-{system}")) == 4
+        ), (system, lines(workspace, system))
 
 
-def erasure(args, root):
+def test_erasure(workspace, tmp_path):
     """Only the person's rows are deleted, and the others of their load can still be replaced."""
-    person = contract("Person", "id string @required @pii(name) @access(support); amount int64", "@key(id)", "@classification(restricted)")
+    person = contract(
+        "Person",
+        "id string @required @pii(name) @access(support); amount int64",
+        "@key(id)",
+        "@classification(restricted)",
+    )
     write = sinks("people", "contract=Person, mode=append")
     source = 'type=csv, path="in.csv", contract=Person'
-    space = Databases(args, root, files(person, scenario("Load", source, write), **{"in.csv": "id,amount\nAnnabel,1\nANNABEL,2\nBob,3\n"}))
-    space.sql("mysql", "create table people (id varchar(9) collate utf8mb4_general_ci, amount bigint)")
-    space.run("run")
-    space.run("erase", "Person.id=Annabel", exit=None)
-    space.expect("select count(*) from people", ["3"])
-    space.run("erase", "Person.id=Annabel", "--yes", exit=None)
-    space.expect("select id from people order by amount", ["ANNABEL", "Bob"])
-    assert b"Annabel" not in (root / "shop.db").read_bytes()
-    space.expect("select row_count from runi_loads", ["2"])
+    workspace.write_all(
+        files(
+            person,
+            scenario("Load", source, write),
+            **{"in.csv": "id,amount\nAnnabel,1\nANNABEL,2\nBob,3\n"},
+        )
+    )
+    workspace.sql(
+        "mysql",
+        "create table people (id varchar(9) collate utf8mb4_general_ci, amount bigint)",
+    )
+    workspace.run("run")
+    workspace.run("erase", "Person.id=Annabel", exit=None)
+    workspace.expect("select count(*) from people", ["3"])
+    workspace.run("erase", "Person.id=Annabel", "--yes", exit=None)
+    workspace.expect("select id from people order by amount", ["ANNABEL", "Bob"])
+    assert b"Annabel" not in (tmp_path / "shop.db").read_bytes()
+    workspace.expect("select row_count from runi_loads", ["2"])
 
 
-def untrusted_files(args, root):
+def test_untrusted_files(workspace, tmp_path):
     """The code in a database file does not run, and reaches no other file."""
-    space = Databases(args, root, files(ORDER, readers("orders", "Order"), **{"in.csv": "id,amount\n1,5\n", ".duckdbrc": ".shell touch ran\n"}))
-    space.sql("sqlite", "create view orders as select 1 as id, 2 as amount")
-    space.sql("duckdb", f"create view orders as select * from read_csv('{root}/in.csv')")
+    workspace.write_all(
+        files(
+            ORDER,
+            readers("orders", "Order"),
+            **{"in.csv": "id,amount\n1,5\n", ".duckdbrc": ".shell touch ran\n"},
+        )
+    )
+    workspace.sql("sqlite", "create view orders as select 1 as id, 2 as amount")
+    workspace.sql(
+        "duckdb", f"create view orders as select * from read_csv('{tmp_path}/in.csv')"
+    )
     for system in ("sqlite", "duckdb"):
-        space.fails("does not run the code", "run", f"read-{system}", exit=4, HOME=str(root))
-    space.sql("duckdb", f"drop view orders; create macro secret() as (select max(id) from read_csv('{root}/in.csv')); "
-              "create table orders (id bigint, amount bigint); create view runi_loads as select secret() as number, 'orders' as target; "
-              "create table runi_positions (target text, series text, id int)")
-    space.sql("sqlite", "drop view orders; create table orders (id, amount); create trigger t after insert on orders begin select 1;end")
-    space.write("features/all.dsl", "Feature: All\n" + "".join(scenario(it, ORDERS, sinks("orders", "contract=Order", [it])) for it in SYSTEMS))
-    space.fails("has a trigger", "run", "sqlite")
-    space.fails("disabled by configuration", "run", "duckdb", exit=4)
-    space.sql("duckdb", 'create table "x\n.shell touch ran\n" (id int)')
-    space.fails("control character", "contract", "gen", "shop.duckdb", exit=4)
-    assert not list(root.glob("**/ran"))
+        workspace.fails(
+            "does not run the code", "run", f"read-{system}", exit=4, HOME=str(tmp_path)
+        )
+    workspace.sql(
+        "duckdb",
+        f"drop view orders; create macro secret() as (select max(id) from read_csv('{tmp_path}/in.csv')); "
+        "create table orders (id bigint, amount bigint); create view runi_loads as select secret() as number, 'orders' as target; "
+        "create table runi_positions (target text, series text, id int)",
+    )
+    workspace.sql(
+        "sqlite",
+        "drop view orders; create table orders (id, amount); create trigger t after insert on orders begin select 1;end",
+    )
+    workspace.write(
+        "features/all.dsl",
+        "Feature: All\n"
+        + "".join(
+            scenario(it, ORDERS, sinks("orders", "contract=Order", [it]))
+            for it in SYSTEMS
+        ),
+    )
+    workspace.fails("has a trigger", "run", "sqlite")
+    workspace.fails("disabled by configuration", "run", "duckdb", exit=4)
+    workspace.sql("duckdb", 'create table "x\n.shell touch ran\n" (id int)')
+    workspace.fails("control character", "contract", "gen", "shop.duckdb", exit=4)
+    assert not list(tmp_path.glob("**/ran"))
     # As a text, the file would show its rows without their labels.
-    as_text = scenario("Text", 'type=csv, path="shop.duckdb", header=false, contract=Order', '  @sink(type=csv, path="out.csv")\n')
-    space.write("features/all.dsl", "Feature: All\n" + as_text)
-    space.fails("is a DuckDB database", "run")
+    as_text = scenario(
+        "Text",
+        'type=csv, path="shop.duckdb", header=false, contract=Order',
+        '  @sink(type=csv, path="out.csv")\n',
+    )
+    workspace.write("features/all.dsl", "Feature: All\n" + as_text)
+    workspace.fails("is a DuckDB database", "run")
 
 
-def contracts_of_tables(args, root):
+def test_generated_contracts(workspace, runi, tmp_path):
     """`init --from`, `contract gen` and `contract validate` work on each system."""
-    space = Databases(args, root, {})
-    for system, place in zip(SYSTEMS, [space.url, root / "shop.db", root / "shop.duckdb"]):
+    for system, place in zip(
+        SYSTEMS, [workspace.url, tmp_path / "shop.db", tmp_path / "shop.duckdb"]
+    ):
         columns = "id int primary key, paid boolean not null, amount decimal(8, 2), mail varchar(40) unique, day date"
-        space.sql(system, f"create table orders ({columns}); insert into orders values (1, true, 2.5, 'a', '2026-01-05')")
-        new = Workspace(args.runi, root / f".{system}", {"README": ""}, {"MYSQL_PWD": "secret"})
+        workspace.sql(
+            system,
+            f"create table orders ({columns}); insert into orders values (1, true, 2.5, 'a', '2026-01-05')",
+        )
+        new = Workspace(
+            runi, tmp_path / f".{system}", {"README": ""}, {"MYSQL_PWD": "secret"}
+        )
         new.run("init", "--from", str(place))
         written = " ".join(new.read("contracts/orders.contract").split())
-        assert all(part in written for part in ["@key(id)", "paid boolean @required", "amount decimal(8, 2)", "@unique", "day date"]), written
+        assert all(
+            part in written
+            for part in [
+                "@key(id)",
+                "paid boolean @required",
+                "amount decimal(8, 2)",
+                "@unique",
+                "day date",
+            ]
+        ), written
         new.run("run")
-        assert space.client(["duckdb", "-list", "-noheader"], f"from '.{system}/out/orders.parquet'") == ["1|true|2.50|a|2026-01-05"]
-        source, data = (["--connection", space.name], "orders") if system == "mysql" else ([str(place)], f"{place}/orders")
-        new.run("contract", "validate", "Orders", "--data", data, *(source if system == "mysql" else []))
+        assert workspace.client(
+            ["duckdb", "-list", "-noheader"], f"from '.{system}/out/orders.parquet'"
+        ) == ["1|true|2.50|a|2026-01-05"]
+        source, data = (
+            (["--connection", workspace.name], "orders")
+            if system == "mysql"
+            else ([str(place)], f"{place}/orders")
+        )
+        new.run(
+            "contract",
+            "validate",
+            "Orders",
+            "--data",
+            data,
+            *(source if system == "mysql" else []),
+        )
         odd = {"mysql": "decimal(5, 2) zerofill", "sqlite": "text", "duckdb": "bit"}
-        space.sql(system, f"alter table orders add column note {odd[system]}")
+        workspace.sql(system, f"alter table orders add column note {odd[system]}")
         assert "note" in new.run("contract", "gen", *source, "--check", exit=3)
 
 
-def logins(args, root):
+def test_authentication_and_tls(workspace, mariadb):
     """The certificate of the server is checked, and the password is not shown."""
-    space = Databases(args, root, files(ORDER, scenario("Load", ORDERS, sinks("orders", "contract=Order", ["mysql"])), **{"in.csv": "id,amount\n1,5\n"}))
-    assert "hunter2" not in space.fails("check the user and the password", "run", exit=4, SHOP_PASSWORD="hunter2")
-    plain = space.read("Runi.toml")
-    space.write("Runi.toml", plain.replace(space.url, f"{space.url}?sslmode=require"))
-    space.fails("sslrootcert", "run", exit=4)
-    space.write("Runi.toml", plain.replace(space.url, f"{space.url}?sslrootcert={args.certificate}").replace("localhost", "127.0.0.1"))
-    space.fails("certificate", "run", exit=4)
-    space.write("Runi.toml", plain.replace(space.url, f"{space.url}?sslrootcert={args.certificate}"))
-    space.run("run")
-    space.expect("select * from orders", ["1|5"], ["mysql"])
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("--runi", "--port", "--certificate"):
-        parser.add_argument(name, required=True)
-    parser.add_argument("tests", nargs="*")
-    tests = [every_type, modes, positions, intervals, kills, refusals, invalid_cells, erasure, untrusted_files, contracts_of_tables, logins]
-    tests += [emptied_by_runi, foreign_keys, interrupts, swapped_tables]
-    run_together("MariaDB, SQLite and DuckDB", tests, parser.parse_args())
+    workspace.write_all(
+        files(
+            ORDER,
+            scenario("Load", ORDERS, sinks("orders", "contract=Order", ["mysql"])),
+            **{"in.csv": "id,amount\n1,5\n"},
+        )
+    )
+    assert "hunter2" not in workspace.fails(
+        "check the user and the password", "run", exit=4, SHOP_PASSWORD="hunter2"
+    )
+    plain = workspace.read("Runi.toml")
+    workspace.write(
+        "Runi.toml", plain.replace(workspace.url, f"{workspace.url}?sslmode=require")
+    )
+    workspace.fails("sslrootcert", "run", exit=4)
+    workspace.write(
+        "Runi.toml",
+        plain.replace(
+            workspace.url, f"{workspace.url}?sslrootcert={mariadb.certificate}"
+        ).replace("localhost", "127.0.0.1"),
+    )
+    workspace.fails("certificate", "run", exit=4)
+    workspace.write(
+        "Runi.toml",
+        plain.replace(
+            workspace.url, f"{workspace.url}?sslrootcert={mariadb.certificate}"
+        ),
+    )
+    workspace.run("run")
+    workspace.expect("select * from orders", ["1|5"], ["mysql"])

@@ -1,142 +1,218 @@
-"""Loads into PostgreSQL that are refused, killed or completed late. `databases.py` runs these tests."""
+"""PostgreSQL loads that are rejected, killed or completed late."""
 
 import os
 import random
 import signal
-import subprocess
 import time
 
-import workspace
-from workspace import manifest, sql
+import pytest
+from orders import COPY, ORDERS
+
+from support.workspace import (
+    Workspace,
+    sql,
+)
 
 
-class Workspace(workspace.Workspace):
-    """A workspace with the database `shop`."""
-
-    def __init__(self, args, root, files):
-        super().__init__(args.runi, root, {"Runi.toml": manifest("databases", args.url)} | files, {"SHOP_PASSWORD": args.password})
-
-    def staged(self):
-        """The files with rows that are not published."""
-        return list(self.root.glob(".runi/tmp/.runi-tmp/*/rows"))
+@pytest.fixture
+def workspace(pg_workspace):
+    return pg_workspace
 
 
-ORDERS = """Contract: Order
-  @version(1.0.0)
-  @owner(tests)
-
-  id      int64  @required
-  amount  int64
-"""
-
-COPY = """Feature: Copy
-
-Scenario: Copy
-  @source(type=csv, path="in.csv", contract=Order) as orders
-  @sink(type=postgres, connection=shop, table="tests.orders", contract=Order, mode=append)
-  @sink(type=csv, path="out.csv", contract=Order, name=file)
-"""
+def machine(workspace, name, files):
+    """Another checkout with the same connections and its own local state."""
+    files = {"Runi.toml": workspace.read("Runi.toml")} | files
+    return Workspace(workspace.runi, workspace.root / name, files, workspace.env)
 
 
-def refusals(args, root):
+def staged(workspace):
+    """The files with unpublished rows."""
+    return list(workspace.root.glob(".runi/tmp/.runi-tmp/*/rows"))
+
+
+@pytest.mark.fast
+def test_rejected_loads(workspace):
     """What the database refuses is reported early, and publishes nothing if that is possible."""
-    sql("drop schema if exists tests cascade; create schema tests; "
-        "create table tests.orders (id int primary key, amount int check (amount < 100), note text)")
-    space = Workspace(args, root, {"contracts/order.contract": ORDERS, "features/copy.dsl": COPY, "in.csv": "id,amount\n1,5\n"})
-    space.run("run")
+    sql(
+        "create table tests.orders (id int primary key, amount int check (amount < 100), note text)"
+    )
+    workspace.write_all(
+        {
+            "contracts/order.contract": ORDERS,
+            "features/copy.dsl": COPY,
+            "in.csv": "id,amount\n1,5\n",
+        }
+    )
+    workspace.run("run")
     # A sink with another name still knows its rows.
-    space.write("features/copy.dsl", COPY.replace("mode=append", "mode=append, name=renamed"))
-    space.run("run")
-    space.write("in.csv", "id,amount\n2,500\n")
-    assert "violates check constraint" in space.run("run", exit=1)
-    space.write("in.csv", f"id,amount\n{10**12},5\n")
-    said = space.run("run", exit=1)
-    assert "column `id`: integer out of range" in said, said
-    assert space.read("out.csv") == "id,amount\n1,5\n" and sql("select count(*) from tests.orders") == "1"
-    space.write("in.csv", "id,amount\n3,5\n1,6\n")
-    said = space.run("run", exit=1)
-    assert "duplicate key value violates unique constraint" in said and "add them to this constraint" in said, said
-    assert space.read("out.csv") == "id,amount\n1,5\n" and sql("select count(*) from tests.orders") == "1"
+    workspace.write(
+        "features/copy.dsl", COPY.replace("mode=append", "mode=append, name=renamed")
+    )
+    workspace.run("run")
+    workspace.write("in.csv", "id,amount\n2,500\n")
+    assert "violates check constraint" in workspace.run("run", exit=1)
+    workspace.write("in.csv", f"id,amount\n{10**12},5\n")
+    output = workspace.run("run", exit=1)
+    assert "column `id`: integer out of range" in output, output
+    assert (
+        workspace.read("out.csv") == "id,amount\n1,5\n"
+        and sql("select count(*) from tests.orders") == "1"
+    )
+    workspace.write("in.csv", "id,amount\n3,5\n1,6\n")
+    output = workspace.run("run", exit=1)
+    assert (
+        "duplicate key value violates unique constraint" in output
+        and "add them to this constraint" in output
+    ), output
+    assert (
+        workspace.read("out.csv") == "id,amount\n1,5\n"
+        and sql("select count(*) from tests.orders") == "1"
+    )
     sql("alter table tests.orders alter column amount type numeric(3, -1)")
-    space.write("in.csv", "id,amount\n4,15\n")
-    assert "column `amount`: the table would round" in space.run("run", exit=1)
-    sql("alter table tests.orders add column due date not null default now(); alter table tests.orders alter column due drop default")
-    assert "needs a value in the column `due`" in space.run("run", exit=1)
-    assert "authentication failed" in space.run("run", exit=4, SHOP_PASSWORD="wrong")
-    space.write("features/copy.dsl", COPY.replace("tests.orders", "nowhere.orders"))
-    assert "create schema" in space.run("run", exit=1)
-    space.write("features/copy.dsl", COPY.replace("connection=shop", "connection=shops"))
-    assert "did you mean `shop`?" in space.run("check", exit=1)
-    assert not space.staged()
-    sql("drop table tests.orders; create table tests.orders (id bigint, amount timestamp)")
-    space.write("features/copy.dsl", COPY)
-    space.write("contracts/order.contract", ORDERS.replace("amount  int64", "amount  timestamp(Europe/Paris)"))
-    assert "the column `amount` has no time zone" in space.run("run", exit=1)
-    sql("alter table tests.orders drop column id; insert into tests.orders values (null)")
-    assert "`id` must not be null" in space.run("run", exit=1)
+    workspace.write("in.csv", "id,amount\n4,15\n")
+    assert "column `amount`: the table would round" in workspace.run("run", exit=1)
+    sql(
+        "alter table tests.orders add column due date not null default now(); alter table tests.orders alter column due drop default"
+    )
+    assert "needs a value in the column `due`" in workspace.run("run", exit=1)
+    assert "authentication failed" in workspace.run(
+        "run", exit=4, SHOP_PASSWORD="wrong"
+    )
+    workspace.write("features/copy.dsl", COPY.replace("tests.orders", "nowhere.orders"))
+    assert "create schema" in workspace.run("run", exit=1)
+    workspace.write(
+        "features/copy.dsl", COPY.replace("connection=shop", "connection=shops")
+    )
+    assert "did you mean `shop`?" in workspace.run("check", exit=1)
+    assert not staged(workspace)
+    sql(
+        "drop table tests.orders; create table tests.orders (id bigint, amount timestamp)"
+    )
+    workspace.write("features/copy.dsl", COPY)
+    workspace.write(
+        "contracts/order.contract",
+        ORDERS.replace("amount  int64", "amount  timestamp(Europe/Paris)"),
+    )
+    assert "the column `amount` has no time zone" in workspace.run("run", exit=1)
+    sql(
+        "alter table tests.orders drop column id; insert into tests.orders values (null)"
+    )
+    assert "`id` must not be null" in workspace.run("run", exit=1)
 
 
-def kills(args, root):
+def test_killed_runs_append_once(workspace):
     """A run that is killed and tried again adds its rows once."""
-    sql("drop schema if exists tests cascade; create schema tests")
-    space = Workspace(args, root, {"contracts/order.contract": ORDERS, "features/copy.dsl": COPY})
-    draw, total, killed = random.Random(3), 0, 0
+    workspace.write_all({"contracts/order.contract": ORDERS, "features/copy.dsl": COPY})
+    draw, total = random.Random(3), 0
     for batch in range(12):
         rows = 20_000
-        space.write("in.csv", "id,amount\n" + "".join(f"{batch * rows + row},{row}\n" for row in range(rows)))
+        workspace.write(
+            "in.csv",
+            "id,amount\n"
+            + "".join(f"{batch * rows + row},{row}\n" for row in range(rows)),
+        )
         total += rows
-        env = os.environ | {"SHOP_PASSWORD": args.password}
-        process = subprocess.Popen([args.runi, "run"], cwd=space.root, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        process = workspace.start("run")
         time.sleep(draw.uniform(0.1, 1.2))
         process.send_signal(signal.SIGKILL)
-        killed += process.wait() != 0
-        space.run("run")
-        assert sql("select count(*), count(distinct id) from tests.orders") == f"{total}|{total}", f"batch {batch}"
-    assert not space.staged()
-    return f"{killed} killed runs"
+        process.wait()
+        workspace.run("run")
+        assert (
+            sql("select count(*), count(distinct id) from tests.orders")
+            == f"{total}|{total}"
+        ), f"batch {batch}"
+    assert not staged(workspace)
 
 
-def first_loads(args, root):
+@pytest.mark.fast
+def test_first_loads(workspace):
     """A new table gets the privileges of its schema, and the next run can replace its rows."""
     for is_shared in (False, True):
-        grant = "; alter default privileges in schema tests grant select on tables to public" if is_shared else ""
+        grant = (
+            "; alter default privileges in schema tests grant select on tables to public"
+            if is_shared
+            else ""
+        )
         sql(f"drop schema if exists tests cascade; create schema tests{grant}")
-        files = {"contracts/order.contract": ORDERS, "features/copy.dsl": COPY, "in.csv": "id,amount\n1,5\n2,6\n"}
-        space = Workspace(args, root, files)
-        space.run("run", "--again")
+        files = {
+            "contracts/order.contract": ORDERS,
+            "features/copy.dsl": COPY,
+            "in.csv": "id,amount\n1,5\n2,6\n",
+        }
+        workspace.write_all(files)
+        workspace.run("run", "--again")
         facts = "relacl is not null, obj_description(oid) is null, (select count(*) from pg_attribute where attrelid = oid and attnum > 0)"
-        assert sql(f"select {facts} from pg_class where oid = 'tests.orders'::regclass") == ("t" if is_shared else "f") + "|t|2"
-        space.write("features/copy.dsl", COPY.replace("  @sink(type=postgres", "  @step(name=More)\n    @do  amount = amount + 1\n  @sink(type=postgres"))
-        space.run("run")
+        assert (
+            sql(f"select {facts} from pg_class where oid = 'tests.orders'::regclass")
+            == ("t" if is_shared else "f") + "|t|2"
+        )
+        workspace.write(
+            "features/copy.dsl",
+            COPY.replace(
+                "  @sink(type=postgres",
+                "  @step(name=More)\n    @do  amount = amount + 1\n  @sink(type=postgres",
+            ),
+        )
+        workspace.run("run")
         assert sql("select * from tests.orders order by id") == "1|6\n2|7"
 
 
-def kinds_of_tables(args, root):
+@pytest.mark.fast
+def test_views_rules_triggers_and_policies(workspace, postgres):
     """Rows arrive as if `insert` had added them, also where `copy` would do something else."""
-    plain, copied = "create table tests.orders (id bigint, amount bigint)", "create table tests.other (id bigint, amount bigint)"
+    plain, copied = (
+        "create table tests.orders (id bigint, amount bigint)",
+        "create table tests.other (id bigint, amount bigint)",
+    )
     double = "create function tests.double() returns trigger language plpgsql as 'begin new.amount = 2 * new.amount; return new; end'"
     cases = [
         (f"{copied}; create view tests.orders as table tests.other", "other", "1|5"),
-        (f"{plain}; {copied}; create rule r as on insert to tests.orders do instead insert into tests.other values (new.*)", "other", "1|5"),
-        (f"{plain}; {double}; create trigger t before insert on tests.orders for each row execute function tests.double()", "orders", "1|10"),
-        (f"{plain} partition by range (id); create table tests.other partition of tests.orders default", "other", "1|5"),
-        ("create table tests.orders (n serial, amount bigint, id bigint generated always as identity (start 7))", "orders", "1|5|1"),
+        (
+            f"{plain}; {copied}; create rule r as on insert to tests.orders do instead insert into tests.other values (new.*)",
+            "other",
+            "1|5",
+        ),
+        (
+            f"{plain}; {double}; create trigger t before insert on tests.orders for each row execute function tests.double()",
+            "orders",
+            "1|10",
+        ),
+        (
+            f"{plain} partition by range (id); create table tests.other partition of tests.orders default",
+            "other",
+            "1|5",
+        ),
+        (
+            "create table tests.orders (n serial, amount bigint, id bigint generated always as identity (start 7))",
+            "orders",
+            "1|5|1",
+        ),
         ("create table tests.orders (id bigint, amount float8)", "orders", "1|5"),
     ]
-    space = Workspace(args, root, {"contracts/order.contract": ORDERS, "features/copy.dsl": COPY, "in.csv": "id,amount\n1,5\n"})
+    workspace.write_all(
+        {
+            "contracts/order.contract": ORDERS,
+            "features/copy.dsl": COPY,
+            "in.csv": "id,amount\n1,5\n",
+        }
+    )
     for definition, table, expected in cases:
         sql(f"drop schema if exists tests cascade; create schema tests; {definition}")
-        space.run("run", "--again")
+        workspace.run("run", "--again")
         assert sql(f"table tests.{table}") == expected, definition
-    sql(f"drop schema tests cascade; create schema tests; {plain}; create role limited login password '{args.password}'; "
+    sql(
+        f"drop schema tests cascade; create schema tests; {plain}; create role limited login password '{postgres.password}'; "
         "grant usage on schema tests, runi to limited; grant select, insert, delete on tests.orders, runi.loads to limited; "
-        "alter table tests.orders enable row level security; create policy small on tests.orders using (amount < 10)")
-    space.write("Runi.toml", space.read("Runi.toml").replace(f"//{os.environ['PGUSER']}@", "//limited@"))
-    space.run("run", "--again")
-    space.write("in.csv", "id,amount\n2,50\n")
-    assert "row-level security" in space.run("run", exit=4)
+        "alter table tests.orders enable row level security; create policy small on tests.orders using (amount < 10)"
+    )
+    workspace.write(
+        "Runi.toml",
+        workspace.read("Runi.toml").replace(f"//{os.environ['PGUSER']}@", "//limited@"),
+    )
+    workspace.run("run", "--again")
+    workspace.write("in.csv", "id,amount\n2,50\n")
+    assert "row-level security" in workspace.run("run", exit=4)
     assert sql("table tests.orders") == "1|5"
-    sql("drop owned by limited; drop role limited")
 
 
 # The load of `first` ends the transaction for `orders`. After its commit, `orders` accepts no rows for now.
@@ -150,65 +226,111 @@ LOSE_TRANSACTION = """
 FIRST = '[env.dev.connections.first]\nurl = "{}"\npassword = "secret://shop/password"\n'
 
 
-def lost_transactions(args, root):
-    """If a transaction is lost after the decision, the next run copies the staged rows again, to the table as it is then."""
-    scenario = COPY + '  @sink(type=postgres, connection=first, table="tests.first", contract=Order, name=first)\n'
-    cases = [
+@pytest.mark.fast
+@pytest.mark.parametrize(
+    "change, refusal",
+    [
         ("select", None),
         ("alter table tests.orders alter column amount type float8", None),
-        ("alter table tests.orders add check (amount < 6)", "violates check constraint"),
+        (
+            "alter table tests.orders add check (amount < 6)",
+            "violates check constraint",
+        ),
         ("drop table tests.orders", "somebody else removed it"),
         (None, "its rows are gone"),
-    ]
-    for number, (change, refusal) in enumerate(cases):
-        sql("drop schema if exists tests cascade; create schema tests; create table tests.orders (id bigint, amount bigint); "
-            f"create table tests.first (like tests.orders); {LOSE_TRANSACTION}")
-        files = {"contracts/order.contract": ORDERS, "features/copy.dsl": scenario, "in.csv": "id,amount\n1,5\n2,6\n"}
-        space = Workspace(args, f"{root}/{number}", files)
-        space.write("Runi.toml", space.read("Runi.toml") + FIRST.format(args.url))
-        assert "not now" in space.run("run", exit=4)
-        space.root = space.root.rename(f"{root}/moved{number}")
-        assert space.staged() and all(file.stat().st_mode & 0o077 == 0 for file in space.staged())
-        sql(f"drop function tests.break, tests.wait cascade; {change or ''}")
-        for file in [] if change else space.staged():
-            file.write_bytes(file.read_bytes().replace(b"\x05", b"\x07"))
-        said = space.run("run", exit=5 if refusal else 0)
-        assert not space.staged() and (refusal or "") in said, said
-        if not refusal:
-            assert sql("table tests.orders") == "1|5\n2|6"
-            # The rows are still known as those of their run.
-            space.write("features/copy.dsl", scenario.replace("  @sink", "  @step(name=More)\n    @do  amount = amount + 1\n  @sink", 1))
-            space.run("run")
-            assert sql("table tests.orders") == "1|6\n2|7"
+    ],
+)
+def test_lost_transactions(workspace, postgres, tmp_path, change, refusal):
+    """If a transaction is lost after the decision, the next run copies the staged rows again, to the table as it is then."""
+    scenario = (
+        COPY
+        + '  @sink(type=postgres, connection=first, table="tests.first", contract=Order, name=first)\n'
+    )
+    sql(
+        "create table tests.orders (id bigint, amount bigint); "
+        f"create table tests.first (like tests.orders); {LOSE_TRANSACTION}"
+    )
+    files = {
+        "contracts/order.contract": ORDERS,
+        "features/copy.dsl": scenario,
+        "in.csv": "id,amount\n1,5\n2,6\n",
+    }
+    workspace = machine(workspace, "original", files)
+    workspace.write(
+        "Runi.toml", workspace.read("Runi.toml") + FIRST.format(postgres.url)
+    )
+    assert "not now" in workspace.run("run", exit=4)
+    workspace.root = workspace.root.rename(tmp_path / "moved")
+    assert staged(workspace) and all(
+        file.stat().st_mode & 0o077 == 0 for file in staged(workspace)
+    )
+    sql(f"drop function tests.break, tests.wait cascade; {change or ''}")
+    for file in [] if change else staged(workspace):
+        file.write_bytes(file.read_bytes().replace(b"\x05", b"\x07"))
+    output = workspace.run("run", exit=5 if refusal else 0)
+    assert not staged(workspace) and (refusal or "") in output, output
+    if not refusal:
+        assert sql("table tests.orders") == "1|5\n2|6"
+        # The rows are still known as those of their run.
+        workspace.write(
+            "features/copy.dsl",
+            scenario.replace(
+                "  @sink",
+                "  @step(name=More)\n    @do  amount = amount + 1\n  @sink",
+                1,
+            ),
+        )
+        workspace.run("run")
+        assert sql("table tests.orders") == "1|6\n2|7"
 
 
-def other_machines(args, root):
+@pytest.mark.fast
+def test_late_recovery_adds_no_duplicates(workspace, postgres):
     """A run that is completed late adds nothing if another machine has loaded its files in the meantime."""
-    scenario = COPY.replace('path="in.csv"', 'path="in/*.csv", since=last').split("  @sink(type=csv")[0]
-    sql("drop schema if exists tests cascade; create schema tests; create table tests.orders (id bigint, amount bigint); "
-        f"create table tests.first (like tests.orders); {LOSE_TRANSACTION}")
+    scenario = COPY.replace('path="in.csv"', 'path="in/*.csv", since=last').split(
+        "  @sink(type=csv"
+    )[0]
+    sql(
+        "create table tests.orders (id bigint, amount bigint); "
+        f"create table tests.first (like tests.orders); {LOSE_TRANSACTION}"
+    )
     scenario += '  @sink(type=postgres, connection=first, table="tests.first", contract=Order, name=first, mode=append)\n'
-    files = {"contracts/order.contract": ORDERS, "features/copy.dsl": scenario, "in/a.csv": "id,amount\n1,5\n"}
-    one, other = (Workspace(args, f"{root}/{name}", files) for name in ("one", "other"))
-    for space in (one, other):
-        space.write("Runi.toml", space.read("Runi.toml") + FIRST.format(args.url))
+    files = {
+        "contracts/order.contract": ORDERS,
+        "features/copy.dsl": scenario,
+        "in/a.csv": "id,amount\n1,5\n",
+    }
+    one, other = (machine(workspace, name, files) for name in ("one", "other"))
+    for checkout in (one, other):
+        checkout.write(
+            "Runi.toml", workspace.read("Runi.toml") + FIRST.format(postgres.url)
+        )
     assert "not now" in one.run("run", exit=4)
     sql("drop function tests.break, tests.wait cascade")
-    for space in (one, other):
-        space.write("in/b.csv", "id,amount\n2,6\n")
+    for checkout in (one, other):
+        checkout.write("in/b.csv", "id,amount\n2,6\n")
     other.run("run")
     one.run("run", exit=5)
     one.run("run")
-    assert sql("table tests.orders order by id") == sql("table tests.first order by id") == "1|5\n2|6"
+    assert (
+        sql("table tests.orders order by id")
+        == sql("table tests.first order by id")
+        == "1|5\n2|6"
+    )
 
 
-def hashed_keys(args, root):
+@pytest.mark.fast
+def test_hashed_keys(workspace):
     """A table with hashed keys refuses rows that were hashed with another key."""
-    sql("drop schema if exists tests cascade; create schema tests")
     contract = "Contract: Order\n  @version(1.0.0)\n  @owner(tests)\n  @key(id)\n\n  id  string  @required @mask(hash)\n  amount  int64\n"
-    files = {"contracts/order.contract": contract, "features/copy.dsl": COPY.replace("mode=append", "mode=merge")}
-    one, other = (Workspace(args, f"{root}/{name}", files) for name in ("one", "other"))
-    for space, amount, exit in [(one, 1, 0), (one, 2, 0), (other, 3, 1)]:
-        space.write("in.csv", f"id,amount\nann,{amount}\n")
-        said = space.run("run", exit=exit)
-    assert "another `mask_key`" in said and sql("select amount from tests.orders") == "2", said
+    files = {
+        "contracts/order.contract": contract,
+        "features/copy.dsl": COPY.replace("mode=append", "mode=merge"),
+    }
+    one, other = (machine(workspace, name, files) for name in ("one", "other"))
+    for checkout, amount, exit in [(one, 1, 0), (one, 2, 0), (other, 3, 1)]:
+        checkout.write("in.csv", f"id,amount\nann,{amount}\n")
+        output = checkout.run("run", exit=exit)
+    assert (
+        "another `mask_key`" in output and sql("select amount from tests.orders") == "2"
+    ), output

@@ -1,7 +1,5 @@
-"""dbt and Runi look at the same table once a day, and keep its history. Both must have the same versions. Called by `.ci/snapshots`."""
+"""`mode=history` must keep the same row versions as dbt snapshots."""
 
-import argparse
-import os
 import random
 from collections import Counter
 from datetime import datetime, timedelta
@@ -9,7 +7,10 @@ from datetime import datetime, timedelta
 import duckdb
 from dbt.cli.main import dbtRunner
 
-from workspace import Workspace, delta, run_together
+from support.workspace import (
+    Workspace,
+    delta,
+)
 
 FIRST, DAYS = datetime(2026, 1, 1), 8
 
@@ -17,8 +18,16 @@ FIRST, DAYS = datetime(2026, 1, 1), 8
 # version whenever it was touched. Without it, only if its values have changed.
 KINDS = {
     "kept": ("strategy='timestamp'", "ignore", ["id", "city", "tier", "updated_at"]),
-    "ended": ("strategy='timestamp'", "invalidate", ["id", "city", "tier", "updated_at"]),
-    "checked": ("strategy='check', check_cols=['city', 'tier']", "invalidate", ["id", "city", "tier"]),
+    "ended": (
+        "strategy='timestamp'",
+        "invalidate",
+        ["id", "city", "tier", "updated_at"],
+    ),
+    "checked": (
+        "strategy='check', check_cols=['city', 'tier']",
+        "invalidate",
+        ["id", "city", "tier"],
+    ),
 }
 
 DBT = {
@@ -34,18 +43,31 @@ select * from read_csv('{root}/in/{{{{ env_var("DAY") }}}}.csv', columns={{id: '
 {{% endsnapshot %}}
 """
 
-FIELDS = {"id": "int64  @required", "city": "string", "tier": "int64", "updated_at": "timestamp  @required",
-          "valid_from": "timestamp", "valid_to": "timestamp"}
+FIELDS = {
+    "id": "int64  @required",
+    "city": "string",
+    "tier": "int64",
+    "updated_at": "timestamp  @required",
+    "valid_from": "timestamp",
+    "valid_to": "timestamp",
+}
 
 
 def contract(name, key, fields):
-    return f"Contract: {name}\n  @version(1.0.0)\n  @owner(tests)\n  @key({key})\n\n" + "".join(f"  {f}  {FIELDS[f]}\n" for f in fields) + "\n"
+    return (
+        f"Contract: {name}\n  @version(1.0.0)\n  @owner(tests)\n  @key({key})\n\n"
+        + "".join(f"  {f}  {FIELDS[f]}\n" for f in fields)
+        + "\n"
+    )
 
 
 def scenario(name, deletes, columns):
     """Runi learns that a row is gone by a look at its own table."""
     shape, listed = name.title(), ", ".join(columns)
-    previous, query = "", f"select {listed}, updated_at as valid_from, false as gone from today"
+    previous, query = (
+        "",
+        f"select {listed}, updated_at as valid_from, false as gone from today",
+    )
     if deletes == "invalidate":
         previous = f"\n  @source(type=previous, sink={name}, contract={shape}) as known"
         query += f" union all select {listed}, cast($end as timestamp), true from known where valid_to is null and id not in (select id from today)"
@@ -71,42 +93,72 @@ def tables(seed):
                 gone[id] = rows.pop(id)
             else:
                 earlier = rows.get(id) or gone.get(id)
-                rows[id] = (*(earlier[:2] if earlier and draw.random() < 0.3 else values), at.isoformat())
-        yield FIRST + timedelta(days=day), "id,city,tier,updated_at\n" + "".join(f"{id},{','.join(row)}\n" for id, row in rows.items())
+                rows[id] = (
+                    *(earlier[:2] if earlier and draw.random() < 0.3 else values),
+                    at.isoformat(),
+                )
+        yield (
+            FIRST + timedelta(days=day),
+            "id,city,tier,updated_at\n"
+            + "".join(f"{id},{','.join(row)}\n" for id, row in rows.items()),
+        )
 
 
-def history(args, root):
-    contracts, feature, files = contract("Customer", "id", ["id", "city", "tier", "updated_at"]), "Feature: History\n", dict(DBT)
+def test_history_matches_dbt_snapshots(runi, seed, monkeypatch, tmp_path):
+    contracts, feature, files = (
+        contract("Customer", "id", ["id", "city", "tier", "updated_at"]),
+        "Feature: History\n",
+        dict(DBT),
+    )
     for name, (strategy, deletes, columns) in KINDS.items():
-        contracts += contract(name.title(), "id, valid_from", [*columns, "valid_from", "valid_to"])
+        contracts += contract(
+            name.title(), "id, valid_from", [*columns, "valid_from", "valid_to"]
+        )
         feature += scenario(name, deletes, columns)
-        files[f"snapshots/{name}.sql"] = SNAPSHOT.format(name=name, strategy=strategy, deletes=deletes, root=root)
-    files |= {"Runi.toml": '[workspace]\nname = "history"\n', "contracts/all.contract": contracts, "features/history.dsl": feature}
-    space, sizes = Workspace(args.runi, root, files), {}
-    for start, text in tables(args.seed):
+        files[f"snapshots/{name}.sql"] = SNAPSHOT.format(
+            name=name, strategy=strategy, deletes=deletes, root=tmp_path
+        )
+    files |= {
+        "Runi.toml": '[workspace]\nname = "history"\n',
+        "contracts/all.contract": contracts,
+        "features/history.dsl": feature,
+    }
+    workspace, sizes = Workspace(runi, tmp_path, files), {}
+    monkeypatch.setenv("HISTORY", str(tmp_path))
+    monkeypatch.setenv("DO_NOT_TRACK", "1")
+
+    for start, text in tables(seed):
         day = f"{start:%Y-%m-%d}"
-        space.write(f"in/{day}.csv", text)
-        space.run("run", "--start", day, "--end", day)
-        os.environ.update(HISTORY=str(root), DAY=day, END=str(start + timedelta(days=1)), DO_NOT_TRACK="1")
-        done = dbtRunner().invoke(["snapshot", "--quiet", "--project-dir", str(root), "--profiles-dir", str(root), "--log-level-file", "none"])
+        workspace.write(f"in/{day}.csv", text)
+        workspace.run("run", "--start", day, "--end", day)
+        monkeypatch.setenv("DAY", day)
+        monkeypatch.setenv("END", str(start + timedelta(days=1)))
+        done = dbtRunner().invoke(
+            [
+                "snapshot",
+                "--quiet",
+                "--project-dir",
+                str(tmp_path),
+                "--profiles-dir",
+                str(tmp_path),
+                "--log-level-file",
+                "none",
+            ]
+        )
         assert done.success, done.exception
-        with duckdb.connect(root / "dbt.duckdb") as db:
+        with duckdb.connect(tmp_path / "dbt.duckdb") as db:
             for name, (_, _, columns) in KINDS.items():
-                expected = Counter(db.sql(f"select {', '.join(columns)}, dbt_valid_from, dbt_valid_to from {name}").fetchall())
-                found = Counter(tuple(row.values()) for row in delta(root / "out" / name).to_pylist())
-                assert found == expected, f"{day}, {name}: only dbt has {list(expected - found)}, and only Runi {list(found - expected)}"
+                expected = Counter(
+                    db.sql(
+                        f"select {', '.join(columns)}, dbt_valid_from, dbt_valid_to from {name}"
+                    ).fetchall()
+                )
+                found = Counter(
+                    tuple(row.values())
+                    for row in delta(tmp_path / "out" / name).to_pylist()
+                )
+                assert found == expected, (
+                    f"{day}, {name}: only dbt has {list(expected - found)}, and only Runi {list(found - expected)}"
+                )
                 sizes[name] = found.total()
     assert sizes["checked"] < sizes["ended"], "no row was touched without a change"
-    return "versions: " + ", ".join(f"{name} {size}" for name, size in sizes.items())
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runi", required=True)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.set_defaults(tests=[])
-    run_together("dbt", [history], parser.parse_args())
-
-
-if __name__ == "__main__":
-    main()

@@ -1,17 +1,17 @@
 """An editor for the tests: the client of `pytest-lsp`, with a copy of the sample workspace."""
 
 import asyncio
-import os
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 import pytest_lsp
 from lsprotocol import converters, types
 
-RUNI = os.environ["RUNI"]
-TEMPLATE = Path(__file__).parents[2] / "templates/default"
+from support.workspace import REPOSITORY, runi_binary
+
+RUNI = runi_binary()
+TEMPLATE = REPOSITORY / "templates/default"
 CONVERTER = converters.get_converter()
 
 STEPS = """Feature: Shared steps
@@ -42,18 +42,19 @@ Scenario: Totals by day
 """
 
 
-def pytest_addoption(parser):
-    parser.addoption("--record", action="store_true", help="store the answers of the server in the session")
-
-
 def position(text, offset):
     lines = text[:offset].split("\n")
-    return {"line": len(lines) - 1, "character": len(lines[-1].encode("utf-16-le")) // 2}
+    return {
+        "line": len(lines) - 1,
+        "character": len(lines[-1].encode("utf-16-le")) // 2,
+    }
 
 
 def offset(text, at):
     lines = text.split("\n")
-    before = lines[at["line"]].encode("utf-16-le")[: 2 * at["character"]].decode("utf-16-le")
+    before = (
+        lines[at["line"]].encode("utf-16-le")[: 2 * at["character"]].decode("utf-16-le")
+    )
     return sum(len(line) + 1 for line in lines[: at["line"]]) + len(before)
 
 
@@ -65,27 +66,46 @@ class Editor:
         return path if ":" in path else (self.root / path).as_uri()
 
     def text(self, path):
-        return self.texts[path] if path in self.texts else (self.root / path).read_text()
+        return (
+            self.texts[path] if path in self.texts else (self.root / path).read_text()
+        )
 
     async def start(self, name="visual-studio-code", **options):
         capabilities = pytest_lsp.client_capabilities(name)
-        params = types.InitializeParams(capabilities=capabilities, root_uri=self.root.as_uri(), initialization_options=options)
+        params = types.InitializeParams(
+            capabilities=capabilities,
+            root_uri=self.root.as_uri(),
+            initialization_options=options,
+        )
         return await self.client.initialize_session(params)
 
     def notify(self, method, params):
-        self.client.protocol.notify(method, CONVERTER.structure(params, types.METHOD_TO_TYPES[method][2]))
+        self.client.protocol.notify(
+            method, CONVERTER.structure(params, types.METHOD_TO_TYPES[method][2])
+        )
 
     async def request(self, method, params):
         typed = CONVERTER.structure(params, types.METHOD_TO_TYPES[method][2])
-        return CONVERTER.unstructure(await asyncio.wait_for(self.client.protocol.send_request_async(method, typed), 300))
+        return CONVERTER.unstructure(
+            await asyncio.wait_for(
+                self.client.protocol.send_request_async(method, typed), 300
+            )
+        )
 
     async def settle(self):
         """Waits for the checks of whole workspaces."""
-        while any(project["busy"] for project in await self.client.protocol.send_request_async("runi/status", None)):
+        while any(
+            project["busy"]
+            for project in await self.client.protocol.send_request_async(
+                "runi/status", None
+            )
+        ):
             await asyncio.sleep(0.02)
 
     def diagnostics(self, path):
-        return CONVERTER.unstructure(list(self.client.diagnostics.get(self.uri(path), [])))
+        return CONVERTER.unstructure(
+            list(self.client.diagnostics.get(self.uri(path), []))
+        )
 
     async def codes(self, path):
         await self.settle()
@@ -93,7 +113,12 @@ class Editor:
 
     def open(self, path, text=None, language="runi-feature"):
         self.texts[path] = self.text(path) if text is None else text
-        document = {"uri": self.uri(path), "languageId": language, "version": self.version, "text": self.texts[path]}
+        document = {
+            "uri": self.uri(path),
+            "languageId": language,
+            "version": self.version,
+            "text": self.texts[path],
+        }
         self.notify("textDocument/didOpen", {"textDocument": document})
 
     def close(self, path):
@@ -107,9 +132,21 @@ class Editor:
         if path not in self.texts:
             self.open(path)
         text = self.texts[path]
-        change = {"range": {"start": position(text, start), "end": position(text, end)}, "text": new}
-        self.texts[path], self.version = text[:start] + new + text[end:], self.version + 1
-        self.notify("textDocument/didChange", {"textDocument": {"uri": self.uri(path), "version": self.version}, "contentChanges": [change]})
+        change = {
+            "range": {"start": position(text, start), "end": position(text, end)},
+            "text": new,
+        }
+        self.texts[path], self.version = (
+            text[:start] + new + text[end:],
+            self.version + 1,
+        )
+        self.notify(
+            "textDocument/didChange",
+            {
+                "textDocument": {"uri": self.uri(path), "version": self.version},
+                "contentChanges": [change],
+            },
+        )
 
     def replace(self, path, old, new):
         start = self.text(path).index(old)
@@ -118,7 +155,12 @@ class Editor:
     def at(self, path, marked):
         """The place of `^` in a part of the text."""
         text = self.text(path)
-        return {**self.document(path), "position": position(text, text.index(marked.replace("^", "")) + marked.index("^"))}
+        return {
+            **self.document(path),
+            "position": position(
+                text, text.index(marked.replace("^", "")) + marked.index("^")
+            ),
+        }
 
     def path(self, uri):
         return uri.removeprefix(self.root.as_uri() + "/")
@@ -130,7 +172,14 @@ class Editor:
     def apply(self, changes):
         for uri, edits in changes.items():
             path = self.path(uri)
-            places = [(offset(self.text(path), e["range"]["start"]), offset(self.text(path), e["range"]["end"]), e["newText"]) for e in edits]
+            places = [
+                (
+                    offset(self.text(path), e["range"]["start"]),
+                    offset(self.text(path), e["range"]["end"]),
+                    e["newText"],
+                )
+                for e in edits
+            ]
             for start, end, new in sorted(places, reverse=True):
                 self.edit(path, start, end, new)
 
@@ -138,10 +187,14 @@ class Editor:
         """Saves all files, and runs a command."""
         for path, text in self.texts.items():
             (self.root / path).write_text(text)
-        return subprocess.run([RUNI, *arguments], cwd=self.root, capture_output=True, text=True)
+        return subprocess.run(
+            [RUNI, *arguments], cwd=self.root, capture_output=True, text=True
+        )
 
 
-@pytest_lsp.fixture(config=pytest_lsp.ClientServerConfig(server_command=[RUNI, "lsp", "--stdio"]))
+@pytest_lsp.fixture(
+    config=pytest_lsp.ClientServerConfig(server_command=[RUNI, "lsp", "--stdio"])
+)
 async def client(lsp_client: pytest_lsp.LanguageClient):
     @lsp_client.feature(types.CLIENT_REGISTER_CAPABILITY)
     def register(_):

@@ -3,10 +3,13 @@
 import json
 from pathlib import Path
 
+import pytest
+
 SESSION = Path(__file__).with_name("session.jsonl")
 ROOT = "file:///workspace"
 
 
+@pytest.mark.asyncio
 async def test_the_recorded_session_gets_the_same_answers(editor, request):
     await editor.start(showsResults=True)
     root, lines = editor.root.as_uri(), []
@@ -17,9 +20,17 @@ async def test_the_recorded_session_gets_the_same_answers(editor, request):
         else:
             editor.notify(step["method"], step["params"])
             await editor.settle()
-            found = {"diagnostics": {uri: editor.diagnostics(uri) for uri in sorted(editor.client.diagnostics) if editor.diagnostics(uri)}}
+            found = {
+                "diagnostics": {
+                    uri: editor.diagnostics(uri)
+                    for uri in sorted(editor.client.diagnostics)
+                    if editor.diagnostics(uri)
+                }
+            }
         replayed = json.loads(json.dumps({**step, **found}))
-        assert request.config.getoption("record") or replayed == step
-        lines.append(json.dumps(replayed, ensure_ascii=False).replace(root, ROOT) + "\n")
-    if request.config.getoption("record"):
+        assert request.config.option.update or replayed == step
+        lines.append(
+            json.dumps(replayed, ensure_ascii=False).replace(root, ROOT) + "\n"
+        )
+    if request.config.option.update:
         SESSION.write_text("".join(lines))

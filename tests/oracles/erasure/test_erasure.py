@@ -1,21 +1,22 @@
-"""Erases a person, and replays records. Called by `.ci/erasure`.
+"""Erasure and replay across files, Delta tables, PostgreSQL and S3.
 
-Afterwards, no file has the person, whichever version it belongs to, and all other rows are as before.
+Afterwards, no file of any version mentions the person, and all other rows are intact.
 """
 
-import argparse
 import gzip
 import io
 import json
-import os
 
 import duckdb
 import pyarrow.ipc
 import pyarrow.parquet
+import pytest
 from deltalake import DeltaTable
 
-from buckets import S3
-from workspace import Workspace, delta, manifest, run_together, sql
+from support.workspace import (
+    delta,
+    sql,
+)
 
 # She has the lowest address and the highest number, so the statistics of Delta have both.
 EMAIL, ID = "ann@example.com", 987654321
@@ -70,21 +71,34 @@ Scenario: Orders
 DAYS = ["--start", "2026-01-01", "--end", "2026-01-02"]
 
 
-def workspace(args, root, name, files):
-    sql(f"drop schema if exists {name} cascade; create schema {name}")
-    settings = args.bucket.settings | {"SHOP_PASSWORD": os.environ["PGPASSWORD"]}
-    return Workspace(args.runi, root, {"Runi.toml": manifest(name, args.url), "contracts/shop.contract": CONTRACTS} | files, settings)
+@pytest.fixture
+def workspace(pg_workspace, s3):
+    sql("create schema erasure; create schema replay")
+    pg_workspace.write("contracts/shop.contract", CONTRACTS)
+    pg_workspace.env |= s3.settings
+    return pg_workspace
 
 
 def orders(customers):
-    rows = [{"customer": id, "amount": amount, "at": "2026-01-01T10:00:00.5Z", "tags": ["a", None]} for id in customers for amount in (1.5, -1)]
+    rows = [
+        {
+            "customer": id,
+            "amount": amount,
+            "at": "2026-01-01T10:00:00.5Z",
+            "tags": ["a", None],
+        }
+        for id in customers
+        for amount in (1.5, -1)
+    ]
     return "".join(json.dumps(row) + "\n" for row in rows)
 
 
 def text_of(name, data):
     """The bytes of a file, and what its format has compressed."""
     if name.endswith(".parquet"):
-        return repr(data) + repr(pyarrow.parquet.read_table(io.BytesIO(data)).to_pylist())
+        return repr(data) + repr(
+            pyarrow.parquet.read_table(io.BytesIO(data)).to_pylist()
+        )
     if name.endswith(".arrow"):
         return repr(data) + repr(pyarrow.ipc.open_file(data).read_all().to_pylist())
     return repr(gzip.decompress(data) if name.endswith(".gz") else data)
@@ -94,46 +108,92 @@ def is_hers(text):
     return EMAIL in text or str(ID) in text
 
 
-def all_rows(args, root):
-    tables = [root / "out" / name for name in ("merged", "overwritten", "orders", "invalid")] + ["s3://bucket/erasure/table"]
-    rows = {str(table): delta(table, args.bucket.reader).to_pylist() for table in tables}
-    rows |= {table: sql(f"select * from erasure.{table}").splitlines() for table in ("customers", "orders", "invalid")}
+def all_rows(s3, root):
+    tables = [
+        root / "out" / name for name in ("merged", "overwritten", "orders", "invalid")
+    ] + ["s3://bucket/erasure/table"]
+    rows = {str(table): delta(table, s3.reader).to_pylist() for table in tables}
+    rows |= {
+        table: sql(f"select * from erasure.{table}").splitlines()
+        for table in ("customers", "orders", "invalid")
+    }
     for files in ("customers.csv.gz", "orders-*.jsonl"):
-        rows[files] = duckdb.connect().sql(f"select columns(*)::text from '{root}/out/{files}'").fetchall()
-    rows["arrow"] = pyarrow.ipc.open_file((root / "out/customers.arrow").read_bytes()).read_all().to_pylist()
-    rows["objects"] = [line for key in args.bucket.keys("erasure/orders-") for line in args.bucket.get(key).splitlines()]
-    parts = [pyarrow.parquet.read_table(io.BytesIO(args.bucket.get(key))) for key in args.bucket.keys("erasure/parts/")]
+        rows[files] = (
+            duckdb.connect()
+            .sql(f"select columns(*)::text from '{root}/out/{files}'")
+            .fetchall()
+        )
+    rows["arrow"] = (
+        pyarrow.ipc.open_file((root / "out/customers.arrow").read_bytes())
+        .read_all()
+        .to_pylist()
+    )
+    rows["objects"] = [
+        line for key in s3.keys("erasure/orders-") for line in s3.get(key).splitlines()
+    ]
+    parts = [
+        pyarrow.parquet.read_table(io.BytesIO(s3.get(key)))
+        for key in s3.keys("erasure/parts/")
+    ]
     rows["parts"] = [row for part in parts for row in part.to_pylist()]
     return {name: sorted(map(repr, found)) for name, found in rows.items()}
 
 
-def nothing_remains(args, root):
+def test_nothing_remains(workspace, s3, tmp_path):
     notes = ["", '""', "a b"]
-    others = "".join(f"{id},user{id}@example.com,{notes[id % 3]},{id % 2}\n" for id in range(20))
-    files = {"features/shop.dsl": FEATURE, "in/2026-01-01.jsonl": orders([1, ID, 2]), "in/2026-01-02.jsonl": orders([ID])}
-    space = workspace(args, root, "erasure", files)
-    space.write("in/customers.csv", f"id,email,note,tier\n{ID},{EMAIL},,7\n{others}")
-    space.run("run", *DAYS)
+    others = "".join(
+        f"{id},user{id}@example.com,{notes[id % 3]},{id % 2}\n" for id in range(20)
+    )
+    files = {
+        "features/shop.dsl": FEATURE,
+        "in/2026-01-01.jsonl": orders([1, ID, 2]),
+        "in/2026-01-02.jsonl": orders([ID]),
+    }
+    workspace.write_all(files)
+    workspace.write(
+        "in/customers.csv", f"id,email,note,tier\n{ID},{EMAIL},,7\n{others}"
+    )
+    workspace.run("run", *DAYS)
     # A deletion vector hides her first row, and the log gets a checkpoint.
-    DeltaTable(root / "out/overwritten").create_checkpoint()
-    space.write("in/customers.csv", f"id,email,note,tier\n{ID},{EMAIL},moved,7\n1,user1@example.com,,1\n")
-    space.run("run", "customers", "copy")
-    before = all_rows(args, root)
+    DeltaTable(tmp_path / "out/overwritten").create_checkpoint()
+    workspace.write(
+        "in/customers.csv",
+        f"id,email,note,tier\n{ID},{EMAIL},moved,7\n1,user1@example.com,,1\n",
+    )
+    workspace.run("run", "customers", "copy")
+    before = all_rows(s3, tmp_path)
     for name in ("customers.csv", "2026-01-01.jsonl", "2026-01-02.jsonl"):
-        space.write(f"in/{name}", "".join(line for line in space.read(f"in/{name}").splitlines(True) if not is_hers(line)))
+        workspace.write(
+            f"in/{name}",
+            "".join(
+                line
+                for line in workspace.read(f"in/{name}").splitlines(True)
+                if not is_hers(line)
+            ),
+        )
 
-    space.run("erase", f"Customer.email={EMAIL}", "--yes")
-    after = all_rows(args, root)
+    workspace.run("erase", f"Customer.email={EMAIL}", "--yes")
+    after = all_rows(s3, tmp_path)
     for name, rows in before.items():
-        assert any(map(is_hers, rows)) and after[name] == [row for row in rows if not is_hers(row)], (name, rows, after[name])
-    stored = {str(path): path.read_bytes() for path in root.rglob("*") if path.is_file()}
-    stored |= {key: args.bucket.get(key) for key in args.bucket.keys("erasure/")}
-    assert not [name for name, data in stored.items() if is_hers(name + text_of(name, data))]
+        assert any(map(is_hers, rows)) and after[name] == [
+            row for row in rows if not is_hers(row)
+        ], (name, rows, after[name])
+    stored = {
+        str(path): path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()
+    }
+    stored |= {key: s3.get(key) for key in s3.keys("erasure/")}
+    assert not [
+        name for name, data in stored.items() if is_hers(name + text_of(name, data))
+    ]
 
-    space.write("in/2026-01-02.jsonl", orders([3]))
-    space.run("run", "orders", *DAYS, "--again")
-    assert sorted(delta(root / "out/orders")["customer"].to_pylist()) == [1, 2, 3]
-    assert sql("select customer from erasure.orders order by 1").split() == ["1", "2", "3"]
+    workspace.write("in/2026-01-02.jsonl", orders([3]))
+    workspace.run("run", "orders", *DAYS, "--again")
+    assert sorted(delta(tmp_path / "out/orders")["customer"].to_pylist()) == [1, 2, 3]
+    assert sql("select customer from erasure.orders order by 1").split() == [
+        "1",
+        "2",
+        "3",
+    ]
 
 
 REPLAY = """Feature: Replay
@@ -146,28 +206,23 @@ Scenario: Orders
 """
 
 
-def replays_add_once(args, root):
-    space = workspace(args, root, "replay", {"features/replay.dsl": REPLAY, "in/a.jsonl": orders([1])})
-    space.run("run")
-    space.run("replay", "orders", "--export", "corrected.jsonl")
-    space.write("corrected.jsonl", space.read("corrected.jsonl").replace('"-1"', '"1.5"'))
-    for process in [space.start("replay", "orders", "--from", "corrected.jsonl") for _ in range(3)]:
-        space.finish(process)
-    space.write("in/b.jsonl", orders([2]))
-    space.run("run")
-    assert sql("select customer, count(*) from replay.orders group by customer, amount, at, tags order by 1").split() == ["1|2", "2|1"]
-    assert sorted(delta("s3://bucket/replay/orders", args.bucket.reader)["customer"].to_pylist()) == [1, 1, 2]
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("runi", "endpoint", "url"):
-        parser.add_argument(f"--{name}", required=True)
-    parser.add_argument("tests", nargs="*", help="only these tests")
-    args = parser.parse_args()
-    args.bucket = S3(args.endpoint)
-    run_together("Erasure", [nothing_remains, replays_add_once], args)
-
-
-if __name__ == "__main__":
-    main()
+def test_replays_add_once(workspace, s3):
+    workspace.write_all({"features/replay.dsl": REPLAY, "in/a.jsonl": orders([1])})
+    workspace.run("run")
+    workspace.run("replay", "orders", "--export", "corrected.jsonl")
+    workspace.write(
+        "corrected.jsonl", workspace.read("corrected.jsonl").replace('"-1"', '"1.5"')
+    )
+    for process in [
+        workspace.start("replay", "orders", "--from", "corrected.jsonl")
+        for _ in range(3)
+    ]:
+        workspace.finish(process)
+    workspace.write("in/b.jsonl", orders([2]))
+    workspace.run("run")
+    assert sql(
+        "select customer, count(*) from replay.orders group by customer, amount, at, tags order by 1"
+    ).split() == ["1|2", "2|1"]
+    assert sorted(
+        delta("s3://bucket/replay/orders", s3.reader)["customer"].to_pylist()
+    ) == [1, 1, 2]

@@ -1,10 +1,9 @@
-"""Lets S3 and PostgreSQL fail while Runi uses them. Called by `.ci/faults`.
+"""S3 and PostgreSQL fail while Runi uses them.
 
-Each time, Runi has to end with its documented exit code, and with a message that has a code and says what to do. No output may be half
-written. When the fault is gone, the same command has to complete, and add its rows once.
+Runi must exit with the documented code and an actionable message, and leave no output
+half written. Once the fault is gone, the same command must add its rows exactly once.
 """
 
-import argparse
 import contextlib
 import functools
 import itertools
@@ -13,11 +12,15 @@ import subprocess
 import threading
 
 import pyarrow
+import pytest
 from deltalake import write_deltalake
 
-from buckets import S3
-from proxies import Cut, Proxied
-from workspace import PSQL, delta, run_together, sql
+from support.proxies import Cut, Proxied
+from support.workspace import (
+    PSQL,
+    delta,
+    sql,
+)
 
 CONTRACT = """Contract: Order
   @version(1.0.0)
@@ -28,12 +31,12 @@ CONTRACT = """Contract: Order
   amount  int64
 """
 
-# The arguments of sources and sinks. `NAME` is different for each case.
+# The arguments of sources and sinks.
 PLACES = {
     "file": 'type=csv, path="in.csv"',
-    "object": 'type=csv, path="s3://bucket/NAME/orders.csv"',
-    "delta": 'type=delta, path="s3://bucket/NAME/orders"',
-    "postgres": 'type=postgres, connection=shop, table="NAME.orders"',
+    "object": 'type=csv, path="s3://bucket/faults/orders.csv"',
+    "delta": 'type=delta, path="s3://bucket/faults/orders"',
+    "postgres": 'type=postgres, connection=shop, table="faults.orders"',
 }
 
 
@@ -42,29 +45,35 @@ def csv(rows):
 
 
 def parsed(text, separator=","):
-    return sorted(tuple(map(int, line.split(separator))) for line in text.splitlines() if line != "id,amount")
+    return sorted(
+        tuple(map(int, line.split(separator)))
+        for line in text.splitlines()
+        if line != "id,amount"
+    )
 
 
 class Case(Proxied):
     """A scenario that has copied some rows from `source` to `sink`, and to a file. More rows are waiting for the next run."""
 
-    numbers = itertools.count()
-
-    def __init__(self, args, root, source="file", sink="delta", mode="append", rows=10):
-        self.name, self.bucket, self.source, self.sink, self.poor = f"case{next(self.numbers)}", args.bucket, source, sink, args.poor
+    def __init__(
+        self, runi, bucket, root, source="file", sink="delta", mode="append", rows=10
+    ):
+        self.name, self.bucket, self.source, self.sink = "faults", bucket, source, sink
         feature = f"""Feature: Faults
 
 Scenario: Copy
   @source({PLACES[source]}, contract=Order) as orders
-  @sink({PLACES[sink]}, contract=Order{'' if sink == 'object' else f', mode={mode}'})
+  @sink({PLACES[sink]}, contract=Order{"" if sink == "object" else f", mode={mode}"})
   @sink(type=csv, path="out.csv", contract=Order, name=file)
 """
-        files = {"contracts/order.contract": CONTRACT, "features/copy.dsl": feature.replace("NAME", self.name)}
-        super().__init__(args, root / self.name, self.name, files)
+        files = {"contracts/order.contract": CONTRACT, "features/copy.dsl": feature}
+        super().__init__(runi, bucket, root, self.name, files)
         sql(f"create schema {self.name}")
         self.table = f"{self.name}.orders" if "postgres" in (source, sink) else None
         self.old, self.new = [(1, 1), (2, 2)], [(id, id) for id in range(3, 3 + rows)]
-        self.all = self.new if sink == "object" or mode == "overwrite" else self.old + self.new
+        self.all = (
+            self.new if sink == "object" or mode == "overwrite" else self.old + self.new
+        )
         self.offer(self.old)
         self.run("run")
         self.offer(self.new)
@@ -75,8 +84,10 @@ Scenario: Copy
         elif self.source == "object":
             self.bucket.put(f"{self.name}/orders.csv", csv(rows).encode())
         else:
-            sql(f"drop table if exists {self.table}; create table {self.table} as "
-                f"select id::bigint, id::bigint as amount from generate_series({rows[0][0]}, {rows[-1][0]}) id")
+            sql(
+                f"drop table if exists {self.table}; create table {self.table} as "
+                f"select id::bigint, id::bigint as amount from generate_series({rows[0][0]}, {rows[-1][0]}) id"
+            )
 
     def rows(self):
         """What another program finds in the sink."""
@@ -84,28 +95,42 @@ Scenario: Copy
             return parsed(sql(f"select id, amount from {self.table}"), "|")
         if self.sink == "object":
             return parsed(self.bucket.get(f"{self.name}/orders.csv").decode())
-        return sorted((int(row["id"]), row["amount"]) for row in delta(f"s3://bucket/{self.name}/orders", self.bucket.reader).to_pylist())
+        return sorted(
+            (int(row["id"]), row["amount"])
+            for row in delta(
+                f"s3://bucket/{self.name}/orders", self.bucket.reader
+            ).to_pylist()
+        )
 
     def fails(self, exit, code, cause, advice, **settings):
-        """`cause` and `advice` are patterns for the message. A poor report lets the test fail, but only at its end."""
-        said = self.run("run", exit=None, **settings)
-        assert self.process.returncode > 0, said
-        text = " ".join(f"{said} exit code {self.process.returncode}.".split())
-        if lacks := [pattern for pattern in (f"exit code {exit}\\.", code, cause, advice) if not re.search(pattern, text)]:
-            self.poor.append(f"{self.source} to {self.sink}: the message lacks {lacks}\n{said}")
-        return said
+        """`cause` and `advice` are patterns for the message."""
+        output = self.run("run", exit=None, **settings)
+        assert self.process.returncode > 0, output
+        text = " ".join(f"{output} exit code {self.process.returncode}.".split())
+        for pattern in (f"exit code {exit}\\.", code, cause, advice):
+            assert re.search(pattern, text), output
+        return output
 
-    def is_unchanged(self):
-        assert self.rows() == self.old and parsed(self.read("out.csv")) == self.old, "a run that failed has changed an output"
+    def assert_unchanged(self):
+        assert self.rows() == self.old and parsed(self.read("out.csv")) == self.old, (
+            "a run that failed has changed an output"
+        )
 
-    def is_complete(self):
-        assert self.rows() == self.all, f"{self.sink} has {len(self.rows())} rows instead of {len(self.all)}: {self.rows()[:20]}"
+    def assert_complete(self):
+        assert self.rows() == self.all, (
+            f"{self.sink} has {len(self.rows())} rows instead of {len(self.all)}: {self.rows()[:20]}"
+        )
         assert parsed(self.read("out.csv")) == self.new
         assert not self.bucket.keys(f"{self.name}/.runi/"), "a temporary object is left"
 
     def recovers(self):
         self.run("run")
-        self.is_complete()
+        self.assert_complete()
+
+
+@pytest.fixture
+def start_case(runi, s3, postgres, tmp_path):
+    return functools.partial(Case, runi, s3, tmp_path)
 
 
 def when(condition, answer):
@@ -137,100 +162,132 @@ def slow_down(request):
 
 # What a message may advise.
 LOG_IN, AGAIN = r"AWS_\w+|credentials|log in", r"(run|try)( it)? again|@retry"
-WAYS = [{"source": "object", "sink": "postgres"}, {"sink": "object"}, {"sink": "delta"}]
+ROUTES = [
+    {"source": "object", "sink": "postgres"},
+    {"sink": "object"},
+    {"sink": "delta"},
+]
 
 
-def wrong_password(args, root):
-    case = Case(args, root, sink="postgres")
-    said = case.fails(4, "E0801", "authentication failed", "check the user and the password", SHOP_PASSWORD="not-this-one")
-    assert "not-this-one" not in said
-    case.is_unchanged()
+def test_wrong_password(start_case):
+    case = start_case(sink="postgres")
+    output = case.fails(
+        4,
+        "E0801",
+        "authentication failed",
+        "check the user and the password",
+        SHOP_PASSWORD="not-this-one",
+    )
+    assert "not-this-one" not in output
+    case.assert_unchanged()
     case.recovers()
 
 
-def wrong_key(args, root):
-    for way in WAYS:
-        case = Case(args, root, **way)
-        with case.s3.following(lambda request: request.refuse(403, "SignatureDoesNotMatch", "The request signature we calculated does not match.")):
-            case.fails(4, "E0801", "403|SignatureDoesNotMatch", LOG_IN)
-        case.is_unchanged()
-        case.recovers()
+@pytest.mark.parametrize("route", ROUTES)
+def test_wrong_key(start_case, route):
+    case = start_case(**route)
+    with case.s3.following(
+        lambda request: request.refuse(
+            403,
+            "SignatureDoesNotMatch",
+            "The request signature we calculated does not match.",
+        )
+    ):
+        case.fails(4, "E0801", "403|SignatureDoesNotMatch", LOG_IN)
+    case.assert_unchanged()
+    case.recovers()
 
 
-def expired_token(args, root):
-    for way in WAYS:
-        case = Case(args, root, **way)
-        with case.s3.following(expired):
-            # The answer to HEAD has no text, so Runi may only know the status.
-            case.fails(4, "E0801", "400|expired", LOG_IN)
-        case.is_unchanged()
-        case.recovers()
+@pytest.mark.parametrize("route", ROUTES)
+def test_expired_token(start_case, route):
+    case = start_case(**route)
+    with case.s3.following(expired):
+        # The answer to HEAD has no text, so Runi may only know the status.
+        case.fails(4, "E0801", "400|expired", LOG_IN)
+    case.assert_unchanged()
+    case.recovers()
 
 
-def token_expires_during_the_publish(args, root):
-    for sink in ("object", "delta"):
-        case, is_over = Case(args, root, sink=sink), threading.Event()
+@pytest.mark.parametrize("sink", ("object", "delta"))
+def test_token_expires_during_the_publish(start_case, sink):
+    case, is_over = start_case(sink=sink), threading.Event()
 
-        def from_the_publish_on(request):
-            if is_publish(request):
-                is_over.set()
-            return is_over.is_set()
+    def from_the_publish_on(request):
+        if is_publish(request):
+            is_over.set()
+        return is_over.is_set()
 
-        with case.s3.following(when(from_the_publish_on, expired)):
-            case.fails(4, "E0815", "400|expired", AGAIN)
-        assert case.rows() == case.old
-        case.recovers()
+    with case.s3.following(when(from_the_publish_on, expired)):
+        case.fails(4, "E0815", "400|expired", AGAIN)
+    assert case.rows() == case.old
+    case.recovers()
 
 
-def throttled_for_a_while(args, root):
+@pytest.mark.parametrize("route", ROUTES)
+def test_throttled_for_a_while(start_case, route):
     """Each request is refused twice. The run does not notice."""
-    for way in WAYS:
-        case, conditions = Case(args, root, **way), {}
-        with case.s3.following(when(lambda request: conditions.setdefault((request.command, request.path), at(0, 1))(request), slow_down)):
-            case.recovers()
-        assert conditions
+    case, conditions = start_case(**route), {}
+    with case.s3.following(
+        when(
+            lambda request: conditions.setdefault(
+                (request.command, request.path), at(0, 1)
+            )(request),
+            slow_down,
+        )
+    ):
+        case.recovers()
+    assert conditions
 
 
-def throttled(args, root, condition, **way):
-    case = Case(args, root, **way)
+@pytest.mark.parametrize(
+    "condition, route",
+    [(always, {}), (lambda request: request.is_upload(), {"sink": "object"})],
+    ids=["everything", "uploads"],
+)
+def test_throttled_forever(start_case, condition, route):
+    case = start_case(**route)
     with case.s3.following(when(condition, slow_down)):
         case.fails(4, "E0801", "503|SlowDown", AGAIN)
-    case.is_unchanged()
+    case.assert_unchanged()
     case.recovers()
 
 
-def throttled_for_ever(args, root):
-    throttled(args, root, always)
-
-
-def uploads_throttled_for_ever(args, root):
-    throttled(args, root, lambda request: request.is_upload(), sink="object")
-
-
-def download_is_cut(args, root):
+def test_download_is_cut(start_case):
     """Half of an object does not count as all of it. Runi asks for the rest."""
 
     def half(request):
         status, headers, body = request.forward()
-        return status, headers, body[:len(body) // 2]
+        return status, headers, body[: len(body) // 2]
 
-    case = Case(args, root, source="object", sink="postgres", rows=5000)
-    with case.s3.following(when(at(0, of=lambda request: request.command == "GET" and request.path.endswith(".csv")), half)):
+    case = start_case(source="object", sink="postgres", rows=5000)
+    with case.s3.following(
+        when(
+            at(
+                0,
+                of=lambda request: (
+                    request.command == "GET" and request.path.endswith(".csv")
+                ),
+            ),
+            half,
+        )
+    ):
         case.recovers()
 
 
-def answer_to_a_commit_is_lost(args, root):
+@pytest.mark.parametrize("mode", ("append", "merge", "overwrite"))
+def test_commit_response_is_lost(start_case, mode):
     """S3 has stored the commit, but reports an error. The request is sent again, and finds its own commit."""
 
     def lost(request):
         request.forward()
-        return request.refuse(500, "InternalError", "We encountered an internal error. Please try again.")
+        return request.refuse(
+            500, "InternalError", "We encountered an internal error. Please try again."
+        )
 
-    for mode in ("append", "merge", "overwrite"):
-        case = Case(args, root, mode=mode)
-        with case.s3.following(when(at(0, of=is_publish), lost)):
-            case.recovers()
-        assert len(case.bucket.keys(f"{case.name}/orders/_delta_log/0")) == 2
+    case = start_case(mode=mode)
+    with case.s3.following(when(at(0, of=is_publish), lost)):
+        case.recovers()
+    assert len(case.bucket.keys(f"{case.name}/orders/_delta_log/0")) == 2
 
 
 def cut(kind, after):
@@ -246,94 +303,106 @@ def cut(kind, after):
     return rule
 
 
-def copy_is_cut(args, root):
-    for kind, way in [(">d", {"sink": "postgres"}), ("<d", {"source": "postgres"})]:
-        case = Case(args, root, rows=30_000, **way)
-        with case.postgres.following(cut(kind, after=300_000)):
-            case.fails(4, "E0801", "connection", AGAIN)
-        case.is_unchanged()
-        case.recovers()
+@pytest.mark.parametrize(
+    "kind, route", [(">d", {"sink": "postgres"}), ("<d", {"source": "postgres"})]
+)
+def test_copy_is_cut(start_case, kind, route):
+    case = start_case(rows=30_000, **route)
+    with case.postgres.following(cut(kind, after=300_000)):
+        case.fails(4, "E0801", "connection", AGAIN)
+    case.assert_unchanged()
+    case.recovers()
 
 
-def commit_is_cut(args, root):
+@pytest.mark.parametrize("message", [(">Q", b"commit\0"), ("<C", b"COMMIT\0")])
+def test_commit_is_cut(start_case, message):
     """The connection ends before the server gets the commit, or before Runi gets the answer. The run finds out which it was."""
-    for message in [(">Q", b"commit\0"), ("<C", b"COMMIT\0")]:
-        case, seen = Case(args, root, sink="postgres"), []
+    case, seen = start_case(sink="postgres"), []
 
-        def rule(kind, content):
-            if b"set constraints" in content and not seen:
-                seen.append("changes")
-            if seen == ["changes"] and (kind, content) == message:
-                seen.append("commit")
-                raise Cut
+    def rule(kind, content):
+        if b"set constraints" in content and not seen:
+            seen.append("changes")
+        if seen == ["changes"] and (kind, content) == message:
+            seen.append("commit")
+            raise Cut
 
-        with case.postgres.following(rule):
-            case.recovers()
-        assert seen == ["changes", "commit"]
+    with case.postgres.following(rule):
+        case.recovers()
+    assert seen == ["changes", "commit"]
 
 
 @contextlib.contextmanager
 def transaction(statement):
     """Somebody else has run this statement, and does not commit."""
-    with subprocess.Popen(PSQL, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as other:
+    with subprocess.Popen(
+        PSQL, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as other:
         print(f"begin; {statement}; select 'done';", file=other.stdin, flush=True)
         assert other.stdout.readline() == "done\n"
         yield
 
 
-def locked(args, root, statement="lock table TABLE", **way):
-    case = Case(args, root, **way)
+@pytest.mark.parametrize(
+    "statement, route",
+    [
+        ("lock table TABLE", {"source": "postgres"}),
+        ("lock table TABLE", {"sink": "postgres"}),
+        ("update TABLE set amount = 0", {"sink": "postgres", "mode": "overwrite"}),
+    ],
+    ids=["source", "sink", "rows"],
+)
+def test_locked(start_case, statement, route):
+    case = start_case(**route)
     with transaction(statement.replace("TABLE", case.table)):
         case.fails(4, "E0801", "lock", AGAIN)
-    case.is_unchanged()
+    case.assert_unchanged()
     case.recovers()
 
 
-def locked_source(args, root):
-    locked(args, root, source="postgres")
-
-
-def locked_sink(args, root):
-    locked(args, root, sink="postgres")
-
-
-def locked_rows(args, root):
-    locked(args, root, "update TABLE set amount = 0", sink="postgres", mode="overwrite")
-
-
-def key_gets_another_type(args, root):
+@pytest.mark.parametrize("sink", ("delta", "postgres"))
+def test_key_type_changes(start_case, sink):
     """As texts, `01` and `1` are different keys. They must not be merged as numbers."""
-    for sink in ("delta", "postgres"):
-        case = Case(args, root, sink=sink, mode="merge")
-        case.write("contracts/order.contract", CONTRACT.replace("id      int64", "id      string"))
-        case.offer([("01", 7)])
-        case.fails(1, r"E0\d{3}", "`id`", "mode=overwrite|alter |change the")
-        case.is_unchanged()
-        case.write("contracts/order.contract", CONTRACT)
-        case.offer(case.new)
-        case.recovers()
+    case = start_case(sink=sink, mode="merge")
+    case.write(
+        "contracts/order.contract", CONTRACT.replace("id      int64", "id      string")
+    )
+    case.offer([("01", 7)])
+    case.fails(1, r"E0\d{3}", "`id`", "mode=overwrite|alter |change the")
+    case.assert_unchanged()
+    case.write("contracts/order.contract", CONTRACT)
+    case.offer(case.new)
+    case.recovers()
 
 
-def somebody_else_commits(args, root):
+@pytest.mark.parametrize("mode", ("append", "merge", "overwrite"))
+def test_concurrent_commit(start_case, mode):
     """Another program commits to a table, just before Runi does."""
     theirs = (100, 100)
-    for mode in ("append", "merge", "overwrite"):
-        case = Case(args, root, mode=mode)
-        address = f"s3://bucket/{case.name}/orders"
-        rows = pyarrow.Table.from_pylist([dict(zip(("id", "amount"), theirs))], delta(address, case.bucket.reader).schema)
-        with case.s3.following(when(at(0, of=is_publish), lambda _: write_deltalake(address, rows, mode="append", storage_options=case.bucket.reader))):
-            if mode == "append":
-                case.run("run")
-            else:
-                case.fails(5, "E0816", "somebody else", "`runi run copy`")
-                assert case.rows() == case.old + [theirs]
-        case.all = case.all + [theirs] * (mode != "overwrite")
-        case.recovers()
+    case = start_case(mode=mode)
+    address = f"s3://bucket/{case.name}/orders"
+    rows = pyarrow.Table.from_pylist(
+        [dict(zip(("id", "amount"), theirs))], delta(address, case.bucket.reader).schema
+    )
+    with case.s3.following(
+        when(
+            at(0, of=is_publish),
+            lambda _: write_deltalake(
+                address, rows, mode="append", storage_options=case.bucket.reader
+            ),
+        )
+    ):
+        if mode == "append":
+            case.run("run")
+        else:
+            case.fails(5, "E0816", "somebody else", "`runi run copy`")
+            assert case.rows() == case.old + [theirs]
+    case.all = case.all + [theirs] * (mode != "overwrite")
+    case.recovers()
 
 
-def somebody_else_writes_an_object(args, root):
+def test_concurrent_object_write(start_case):
     """Another program writes the object after a run was killed in its publish."""
-    case = Case(args, root, sink="object")
+    case = start_case(sink="object")
 
     def kill(_):
         case.process.kill()
@@ -345,34 +414,3 @@ def somebody_else_writes_an_object(args, root):
     case.fails(5, "E0816", "somebody else", "`runi run copy`")
     assert case.rows() == [(100, 100)]
     case.recovers()
-
-
-TESTS = [wrong_password, wrong_key, expired_token, token_expires_during_the_publish, throttled_for_a_while, throttled_for_ever,
-         uploads_throttled_for_ever, download_is_cut, answer_to_a_commit_is_lost, copy_is_cut, commit_is_cut, locked_source, locked_sink,
-         locked_rows, key_gets_another_type, somebody_else_commits, somebody_else_writes_an_object]
-
-
-def with_messages(test):
-    """The test, which also fails if a message was poor."""
-
-    @functools.wraps(test)
-    def checked(args, root):
-        args = argparse.Namespace(**vars(args), poor=[])
-        test(args, root)
-        assert not args.poor, "\n".join(args.poor)
-
-    return checked
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runi", required=True)
-    parser.add_argument("--endpoint", required=True)
-    parser.add_argument("tests", nargs="*", help="only these tests")
-    args = parser.parse_args()
-    args.bucket = S3(args.endpoint)
-    run_together("Faults", [with_messages(test) for test in TESTS], args)
-
-
-if __name__ == "__main__":
-    main()

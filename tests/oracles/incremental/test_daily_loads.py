@@ -1,10 +1,10 @@
-"""Loads a month of changes, day by day, with each mode into each place. Called by `.ci/month`.
+"""A month of daily incremental loads, with every write mode and destination.
 
-Rows are changed, deleted and late. Files are corrected, and runs are repeated and killed. In the end, each table must be equal to one query
-of DuckDB over all inputs.
+Rows are updated, deleted and late. Files are corrected, and runs are repeated and
+killed. In the end, each table must equal one DuckDB query over all inputs.
 """
 
-import argparse
+import functools
 import itertools
 import json
 import random
@@ -15,10 +15,13 @@ from datetime import datetime, timedelta, timezone
 
 import duckdb
 import pyarrow
+import pytest
 
-from buckets import S3
-from proxies import Cut, Proxied
-from workspace import delta, run_together, sql
+from support.proxies import Cut, Proxied
+from support.workspace import (
+    delta,
+    sql,
+)
 
 FIRST, DAYS = datetime(2026, 1, 1, tzinfo=timezone.utc), 31
 # The file of the second day in each pair is corrected on the first one.
@@ -31,11 +34,12 @@ KILLED = [0, 3, 6, 10, 15, 18, 23, 26]
 PLACES = {
     "disk": 'type=delta, path="out/{mode}"',
     "vectors": 'type=delta, path="out/vectors-{mode}"',
-    "postgres": 'type=postgres, connection=shop, table="{name}.{mode}"',
-    "s3": 'type=delta, path="s3://bucket/{name}/{mode}"',
+    "postgres": 'type=postgres, connection=shop, table="loads.{mode}"',
+    "s3": 'type=delta, path="s3://bucket/loads/{mode}"',
 }
 
-CONTRACTS = "\n".join(f"""Contract: {name}
+CONTRACTS = "\n".join(
+    f"""Contract: {name}
   @version(1.0.0)
   @owner(tests)
   {key}
@@ -44,27 +48,53 @@ CONTRACTS = "\n".join(f"""Contract: {name}
   shop  int64  @required
   amount  int64
   {rest}
-""" for name, key, rest in [
-    ("Change", "", "changed_at  timestamp(UTC)  @required\n  gone  boolean  @required"),
-    ("Order", "@key(id, duplicates=keep_last, order=changed_at)", "changed_at  timestamp(UTC)  @required"),
-    ("Version", "@key(id, valid_from)", "valid_from  timestamp(UTC)\n  valid_to  timestamp(UTC)"),
-])
+"""
+    for name, key, rest in [
+        (
+            "Change",
+            "",
+            "changed_at  timestamp(UTC)  @required\n  gone  boolean  @required",
+        ),
+        (
+            "Order",
+            "@key(id, duplicates=keep_last, order=changed_at)",
+            "changed_at  timestamp(UTC)  @required",
+        ),
+        (
+            "Version",
+            "@key(id, valid_from)",
+            "valid_from  timestamp(UTC)\n  valid_to  timestamp(UTC)",
+        ),
+    ]
+)
 
 # The settings of each mode, and what its table must contain. `inputs` has all rows that have ever arrived, with the number of
 # their `load` and the day of their `file`. `kept` has those that no later load takes back.
 MODES = {
-    "append": ("contract=Change", "select id, shop, amount, changed_at, gone from kept"),
-    "replace": ('contract=Change, by="shop"', "select id, shop, amount, changed_at, gone from inputs qualify load = max(load) over (partition by shop)"),
-    "merge": ('contract=Order, delete="gone"', """
+    "append": (
+        "contract=Change",
+        "select id, shop, amount, changed_at, gone from kept",
+    ),
+    "replace": (
+        'contract=Change, by="shop"',
+        "select id, shop, amount, changed_at, gone from inputs qualify load = max(load) over (partition by shop)",
+    ),
+    "merge": (
+        'contract=Order, delete="gone"',
+        """
         select id, shop, amount, changed_at from inputs
-        qualify row_number() over (partition by id order by changed_at desc, load desc) = 1 and not gone"""),
-    "history": ('contract=Version, delete="gone"', """
+        qualify row_number() over (partition by id order by changed_at desc, load desc) = 1 and not gone""",
+    ),
+    "history": (
+        'contract=Version, delete="gone"',
+        """
         select id, shop, amount, changed_at as valid_from, lead(changed_at) over (partition by id order by changed_at) as valid_to
         from (
             from (from inputs qualify load = max(load) over (partition by id, changed_at))
             qualify (shop, amount, gone) is distinct from lag((shop, amount, gone)) over (partition by id order by changed_at)
         )
-        qualify not gone"""),
+        qualify not gone""",
+    ),
 }
 
 Change = namedtuple("Change", "id shop amount changed_at gone")
@@ -80,11 +110,21 @@ def deliveries(seed, days):
     seconds = iter(draw.sample(range(86_400), 86_400))
 
     def change(day, open_ids):
-        id, kind = draw.randrange(60), draw.choices(["new", "same", "gone"], [7, 1, 2])[0]
+        id, kind = (
+            draw.randrange(60),
+            draw.choices(["new", "same", "gone"], [7, 1, 2])[0],
+        )
         late = draw.choice([0, 0, 0, 1, 2])
-        row = Change(id, draw.randrange(30), draw.choice([None, *range(9)]) if id not in latest else next(amounts),
-                     FIRST + timedelta(days=day - late, seconds=next(seconds)), kind == "gone")
-        if row.changed_at < settled.get(id, FIRST) or (kind != "new" and id in open_ids):
+        row = Change(
+            id,
+            draw.randrange(30),
+            draw.choice([None, *range(9)]) if id not in latest else next(amounts),
+            FIRST + timedelta(days=day - late, seconds=next(seconds)),
+            kind == "gone",
+        )
+        if row.changed_at < settled.get(id, FIRST) or (
+            kind != "new" and id in open_ids
+        ):
             return None
         is_latest = id not in latest or row.changed_at > latest[id].changed_at
         if kind == "same":
@@ -113,7 +153,11 @@ def deliveries(seed, days):
         # The rows of a file that will come again.
         open_ids = {row.id for row in files.get(CORRECTIONS.get(day), [])}
         files[day] = [row for _ in range(30) if (row := change(day, open_ids))]
-        yield [(day, files[day])] + ([(CORRECTIONS[day], corrected(files[CORRECTIONS[day]]))] if day in CORRECTIONS else [])
+        yield [(day, files[day])] + (
+            [(CORRECTIONS[day], corrected(files[CORRECTIONS[day]]))]
+            if day in CORRECTIONS
+            else []
+        )
 
 
 def date(day):
@@ -125,25 +169,46 @@ def has_vectors(place, mode):
 
 
 def csv(rows):
-    lines = (f"{row.id},{row.shop},{'' if row.amount is None else row.amount},{row.changed_at.isoformat()},{row.gone}\n" for row in rows)
+    lines = (
+        f"{row.id},{row.shop},{'' if row.amount is None else row.amount},{row.changed_at.isoformat()},{row.gone}\n"
+        for row in rows
+    )
     return ",".join(Change._fields) + "\n" + "".join(lines)
 
 
 class Month(Proxied):
-    """A scenario with a sink for each mode and place. `args.name` is its schema in PostgreSQL, and its directory in S3."""
+    """A scenario with a sink for each mode and place."""
 
-    def __init__(self, args, root, source, modes):
-        name = args.name
-        self.args, self.modes, self.draw, self.loads = args, modes, random.Random(args.seed), []
+    def __init__(self, runi, bucket, root, seed, places, days, source, modes):
+        self.bucket, self.places, self.modes = bucket, places, modes
+        self.deliveries = deliveries(seed, days)
+        self.draw, self.loads = random.Random(seed), []
+
         lines = ["Feature: Month", "", "Scenario: Load", f"  {source}"]
         for mode in modes:
             if mode == "history":
-                lines += ["  @step(name=Versions)", "    @do  rename changed_at to valid_from"]
-            for place in args.places:
-                target = PLACES[place].format(name=name, mode=mode) + (", deletion_vectors=true" if has_vectors(place, mode) else "")
-                lines.append(f"  @sink({target}, mode={mode}, {MODES[mode][0]}, name={mode}_{place})")
-        super().__init__(args, root, name, {"contracts/all.contract": CONTRACTS, "features/month.dsl": "\n".join(lines) + "\n"})
-        sql(f"create schema {name}")
+                lines += [
+                    "  @step(name=Versions)",
+                    "    @do  rename changed_at to valid_from",
+                ]
+            for place in places:
+                target = PLACES[place].format(mode=mode) + (
+                    ", deletion_vectors=true" if has_vectors(place, mode) else ""
+                )
+                lines.append(
+                    f"  @sink({target}, mode={mode}, {MODES[mode][0]}, name={mode}_{place})"
+                )
+        super().__init__(
+            runi,
+            bucket,
+            root,
+            "loads",
+            {
+                "contracts/all.contract": CONTRACTS,
+                "features/month.dsl": "\n".join(lines) + "\n",
+            },
+        )
+        sql("create schema loads")
 
     def load(self, day, *args):
         """Runs the command of a day."""
@@ -153,8 +218,14 @@ class Month(Proxied):
                 if day % 2:
                     self.lose_machine()
             return
-        where = ["after a commit", "while it sends rows", "before a commit"][KILLED.index(day) % 3]
-        commits, fatal, is_publishing = itertools.count(), self.draw.randrange(len(self.modes)), False
+        where = ["after a commit", "while it sends rows", "before a commit"][
+            KILLED.index(day) % 3
+        ]
+        commits, fatal, is_publishing = (
+            itertools.count(),
+            self.draw.randrange(len(self.modes)),
+            False,
+        )
 
         def kill():
             self.process.kill()
@@ -163,7 +234,11 @@ class Month(Proxied):
         def in_s3(request):
             if where == "while it sends rows" and request.is_upload():
                 kill()
-            if where.endswith("commit") and request.is_commit() and next(commits) == fatal:
+            if (
+                where.endswith("commit")
+                and request.is_commit()
+                and next(commits) == fatal
+            ):
                 if where.startswith("after"):
                     request.forward()
                 kill()
@@ -171,8 +246,13 @@ class Month(Proxied):
         def in_postgres(kind, content):
             nonlocal is_publishing
             is_publishing |= b"set constraints" in content
-            commit = {"before a commit": (">Q", b"commit\0"), "after a commit": ("<C", b"COMMIT\0")}
-            if (where == "while it sends rows" and kind == ">d") or (is_publishing and (kind, content) == commit.get(where)):
+            commit = {
+                "before a commit": (">Q", b"commit\0"),
+                "after a commit": ("<C", b"COMMIT\0"),
+            }
+            if (where == "while it sends rows" and kind == ">d") or (
+                is_publishing and (kind, content) == commit.get(where)
+            ):
                 kill()
 
         with self.s3.following(in_s3), self.postgres.following(in_postgres):
@@ -188,28 +268,44 @@ class Month(Proxied):
     def rows(self, place, mode):
         """A table, as another program reads it."""
         if place == "postgres":
-            return [json.loads(line) for line in sql(f"select to_json(t) from {self.args.name}.{mode} t").splitlines()]
-        path = PLACES[place].format(name=self.args.name, mode=mode).split('"')[1]
+            return [
+                json.loads(line)
+                for line in sql(f"select to_json(t) from loads.{mode} t").splitlines()
+            ]
+        path = PLACES[place].format(mode=mode).split('"')[1]
         table = path if place == "s3" else self.root / path
         if place == "vectors" and mode in ("merge", "history"):
-            assert any(table.glob("deletion_vector_*.bin")), f"{mode} has no deletion vectors"
-        return delta(table, self.args.bucket.reader).to_pylist()
+            assert any(table.glob("deletion_vector_*.bin")), (
+                f"{mode} has no deletion vectors"
+            )
+        return delta(table, self.bucket.reader).to_pylist()
 
     def compare(self, kept="from inputs"):
         """`self.loads` has the files of each load, by day."""
         db = duckdb.connect()
-        rows = [{"load": load, "file": day} | row._asdict() for load, files in enumerate(self.loads) for day in files for row in files[day]]
+        rows = [
+            {"load": load, "file": day} | row._asdict()
+            for load, files in enumerate(self.loads)
+            for day in files
+            for row in files[day]
+        ]
         db.register("inputs", pyarrow.Table.from_pylist(rows))
-        wrong, sizes = [], []
+        wrong = []
         for mode in self.modes:
-            expected = db.sql(f"with kept as ({kept}) {MODES[mode][1]}").to_arrow_table().to_pylist()
+            expected = (
+                db.sql(f"with kept as ({kept}) {MODES[mode][1]}")
+                .to_arrow_table()
+                .to_pylist()
+            )
             assert len(expected) > 20, f"{mode} has too few rows to show anything"
-            sizes.append(f"{mode} {len(expected)}")
-            for place in self.args.places:
-                if (found := counted(self.rows(place, mode))) != (right := counted(expected)):
-                    wrong.append(f"{mode}, {place}: lacks {sorted(right - found)[:5]}, and has {sorted(found - right)[:5]} too often")
+            for place in self.places:
+                if (found := counted(self.rows(place, mode))) != (
+                    right := counted(expected)
+                ):
+                    wrong.append(
+                        f"{mode}, {place}: lacks {sorted(right - found)[:5]}, and has {sorted(found - right)[:5]} too often"
+                    )
         assert not wrong, "\n".join(wrong)
-        return f"{self.args.days} days, rows: " + ", ".join(sizes)
 
 
 def counted(rows):
@@ -217,15 +313,29 @@ def counted(rows):
 
     def text(value):
         value = datetime.fromisoformat(value) if isinstance(value, str) else value
-        return str(value.astimezone(timezone.utc) if isinstance(value, datetime) else value)
+        return str(
+            value.astimezone(timezone.utc) if isinstance(value, datetime) else value
+        )
 
-    return Counter(" ".join(f"{name}={text(value)}" for name, value in row.items()) for row in rows)
+    return Counter(
+        " ".join(f"{name}={text(value)}" for name, value in row.items()) for row in rows
+    )
 
 
-def by_day(args, root):
+@pytest.fixture(params=[["disk", "vectors", "postgres"], ["s3"]], ids="-".join)
+def start_month(request, runi, s3, postgres, tmp_path, seed):
+    # The S3 emulator is slow, so it gets the whole month only in soak runs.
+    days = 8 if "s3" in request.param and not request.config.option.soak else DAYS
+    return functools.partial(Month, runi, s3, tmp_path, seed, request.param, days)
+
+
+def test_daily_intervals(start_month):
     """Each day has its file. If that is corrected, the day runs again."""
-    month = Month(args, root, '@source(type=csv, path="in/${start}.csv", contract=Change) as changes\n  @interval(day)', list(MODES))
-    for today, [(_, rows), *corrections] in enumerate(deliveries(args.seed, args.days)):
+    month = start_month(
+        '@source(type=csv, path="in/${start}.csv", contract=Change) as changes\n  @interval(day)',
+        list(MODES),
+    )
+    for today, [(_, rows), *corrections] in enumerate(month.deliveries):
         month.write(f"in/{date(today)}.csv", csv(rows))
         month.load(today, "--start", date(0), "--end", date(today))
         month.loads.append({today: rows})
@@ -233,58 +343,40 @@ def by_day(args, root):
             month.write(f"in/{date(day)}.csv", csv(rows))
             month.run("run", "--start", date(day), "--end", date(day), "--again")
             month.loads.append({day: rows})
-    return month.compare(kept="from inputs qualify load = max(load) over (partition by file)")
+    month.compare(kept="from inputs qualify load = max(load) over (partition by file)")
 
 
-def new_files(args, root):
+def test_new_files(start_month):
     """Each run reads the files that are new or corrected. Runi refuses `mode=replace` for such a source."""
-    source = '@source(type=csv, path="in/*.csv", contract=Change, since=last) as changes'
-    month = Month(args, root, source, ["append", "merge", "history"])
-    for today, files in enumerate(deliveries(args.seed, args.days)):
+    source = (
+        '@source(type=csv, path="in/*.csv", contract=Change, since=last) as changes'
+    )
+    month = start_month(source, ["append", "merge", "history"])
+    for today, files in enumerate(month.deliveries):
         for day, rows in files:
             month.write(f"in/{date(day)}.csv", csv(rows))
         month.load(today)
         month.loads.append(dict(files))
-    return month.compare()
+    month.compare()
 
 
-def new_rows(args, root):
+def test_new_rows(start_month):
     """Each run reads the new rows of a table, and those of the last five days again. So Runi refuses `mode=append`, too."""
-    table = f"{args.name}.changes"
+    table = "loads.changes"
     source = f'@source(type=postgres, connection=shop, table="{table}", contract=Change, since=changed_at, lookback=5d) as changes'
-    month = Month(args, root, source, ["merge", "history"])
-    sql(f"create table {table} (id bigint, shop bigint, amount bigint, changed_at timestamptz, gone boolean, file int)")
-    for today, files in enumerate(deliveries(args.seed, args.days)):
+    month = start_month(source, ["merge", "history"])
+    sql(
+        f"create table {table} (id bigint, shop bigint, amount bigint, changed_at timestamptz, gone boolean, file int)"
+    )
+    for today, files in enumerate(month.deliveries):
         for day, rows in files:
-            values = ", ".join(f"({r.id}, {r.shop}, {'null' if r.amount is None else r.amount}, '{r.changed_at}', {r.gone}, {day})" for r in rows)
-            sql(f"delete from {table} where file = {day}; insert into {table} values {values}")
+            values = ", ".join(
+                f"({r.id}, {r.shop}, {'null' if r.amount is None else r.amount}, '{r.changed_at}', {r.gone}, {day})"
+                for r in rows
+            )
+            sql(
+                f"delete from {table} where file = {day}; insert into {table} values {values}"
+            )
         month.load(today)
         month.loads.append(dict(files))
-    return month.compare()
-
-
-def into(places, days, test):
-    """The test for these places."""
-
-    def placed(args, root):
-        return test(argparse.Namespace(**vars(args), name=placed.__name__, places=places, days=days), root)
-
-    placed.__name__ = f"{test.__name__}_into_{'_and_'.join(places)}"
-    return placed
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runi", required=True)
-    parser.add_argument("--endpoint", required=True)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--whole", action="store_true", help="load the whole month into S3, too, and not only 8 days")
-    parser.add_argument("tests", nargs="*", help="only these tests")
-    args = parser.parse_args()
-    args.bucket = S3(args.endpoint)
-    groups = [(["disk", "vectors", "postgres"], DAYS), (["s3"], DAYS if args.whole else 8)]
-    run_together("A month", [into(places, days, test) for places, days in groups for test in (by_day, new_files, new_rows)], args)
-
-
-if __name__ == "__main__":
-    main()
+    month.compare()

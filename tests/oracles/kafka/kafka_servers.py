@@ -1,4 +1,4 @@
-"""Small servers for `kafka_topics.py`: a schema registry, and a broker with what the mock of librdkafka lacks."""
+"""A schema registry, and a broker with the features that librdkafka's mock lacks."""
 
 import base64
 import contextlib
@@ -24,12 +24,20 @@ class Registry(ThreadingHTTPServer):
 
     def __init__(self, sources, login):
         super().__init__(("127.0.0.1", 0), RegistryRequest)
-        self.sources, self.authorization = sources, "Basic " + base64.b64encode(login.encode()).decode()
+        self.sources, self.authorization = (
+            sources,
+            "Basic " + base64.b64encode(login.encode()).decode(),
+        )
         self.schemas, self.subjects, self.is_down, self.is_strict = [], {}, False, False
 
     def version(self, subject, number):
         schema_id = self.subjects[subject][number - 1]
-        return {**self.schemas[schema_id - 1], "id": schema_id, "subject": subject, "version": number}
+        return {
+            **self.schemas[schema_id - 1],
+            "id": schema_id,
+            "subject": subject,
+            "version": number,
+        }
 
 
 class RegistryRequest(BaseHTTPRequestHandler):
@@ -38,28 +46,56 @@ class RegistryRequest(BaseHTTPRequestHandler):
 
     def answer(self):
         registry, address = self.server, urlsplit(self.path)
-        body = json.loads(self.rfile.read(int(self.headers.get("content-length", 0))) or "{}")
+        body = json.loads(
+            self.rfile.read(int(self.headers.get("content-length", 0))) or "{}"
+        )
         if self.headers.get("authorization") != registry.authorization:
             return 401, {"error_code": 401, "message": "Unauthorized"}
         if registry.is_down:
             return 404, {"detail": "a proxy without its server"}
         match self.command, [unquote(part) for part in address.path.split("/")[1:]]:
-            case "GET", ["schemas", "ids", number] if 0 < int(number) <= len(registry.schemas):
+            case "GET", ["schemas", "ids", number] if (
+                0 < int(number) <= len(registry.schemas)
+            ):
                 return 200, registry.schemas[int(number) - 1]
-            case "GET", ["subjects", subject, "versions", number] if subject in registry.subjects:
-                return 200, registry.version(subject, len(registry.subjects[subject]) if number == "latest" else int(number))
+            case "GET", ["subjects", subject, "versions", number] if (
+                subject in registry.subjects
+            ):
+                return 200, registry.version(
+                    subject,
+                    len(registry.subjects[subject])
+                    if number == "latest"
+                    else int(number),
+                )
             case "POST", ["subjects", subject, *_]:
-                schema = {"schema": body["schema"], "schemaType": body.get("schemaType", "AVRO"), "references": body.get("references") or []}
+                schema = {
+                    "schema": body["schema"],
+                    "schemaType": body.get("schemaType", "AVRO"),
+                    "references": body.get("references") or [],
+                }
                 if schema["schemaType"] == "PROTOBUF" and " " not in schema["schema"]:
-                    schema["schema"] = registry.sources[FileDescriptorProto.FromString(base64.b64decode(schema["schema"])).name]
+                    schema["schema"] = registry.sources[
+                        FileDescriptorProto.FromString(
+                            base64.b64decode(schema["schema"])
+                        ).name
+                    ]
                 if schema not in registry.schemas:
                     if registry.is_strict:
-                        return 409, {"error_code": 409, "message": "incompatible with an earlier schema"}
+                        return 409, {
+                            "error_code": 409,
+                            "message": "incompatible with an earlier schema",
+                        }
                     registry.schemas.append(schema)
-                versions, schema_id = registry.subjects.setdefault(subject, []), registry.schemas.index(schema) + 1
+                versions, schema_id = (
+                    registry.subjects.setdefault(subject, []),
+                    registry.schemas.index(schema) + 1,
+                )
                 versions.extend({schema_id} - set(versions))
                 return 200, registry.version(subject, versions.index(schema_id) + 1)
-        return 404, {"error_code": 40403 if "ids" in address.path else 40401, "message": "not found"}
+        return 404, {
+            "error_code": 40403 if "ids" in address.path else 40401,
+            "message": "not found",
+        }
 
     def do_GET(self):
         status, body = self.answer()
@@ -75,9 +111,27 @@ def batch(first, last, records, attributes=0):
     body = b""
     for offset, (key, value) in records.items():
         # Numbers below 64 need one byte.
-        record = bytes([0, 0, 2 * (offset - first), 2 * len(key), *key, 2 * len(value), *value, 0])
+        record = bytes(
+            [0, 0, 2 * (offset - first), 2 * len(key), *key, 2 * len(value), *value, 0]
+        )
         body += bytes([2 * len(record)]) + record
-    rest = struct.pack(">ibIhiqqqhii", 0, 2, 0, attributes, last - first, 0, 0, PRODUCER, 0, 0, len(records)) + body
+    rest = (
+        struct.pack(
+            ">ibIhiqqqhii",
+            0,
+            2,
+            0,
+            attributes,
+            last - first,
+            0,
+            0,
+            PRODUCER,
+            0,
+            0,
+            len(records),
+        )
+        + body
+    )
     return struct.pack(">qi", first, len(rest)) + rest
 
 
@@ -104,21 +158,58 @@ class BrokerRequest(socketserver.StreamRequestHandler):
     def answer(self, key, request):
         topic = struct.pack(">ihsii", 1, 1, b"t", 1, 0)
         if key == VERSIONS:
-            known = [(0, 3, 3), (FETCH, 4, 4), (OFFSETS, 2, 2), (METADATA, 0, 0), (HANDSHAKE, 0, 1), (VERSIONS, 0, 3), (AUTHENTICATE, 0, 0)]
-            return struct.pack(">hb", 0, len(known) + 1) + b"".join(struct.pack(">hhhb", *api, 0) for api in known) + bytes(5)
+            known = [
+                (0, 3, 3),
+                (FETCH, 4, 4),
+                (OFFSETS, 2, 2),
+                (METADATA, 0, 0),
+                (HANDSHAKE, 0, 1),
+                (VERSIONS, 0, 3),
+                (AUTHENTICATE, 0, 0),
+            ]
+            return (
+                struct.pack(">hb", 0, len(known) + 1)
+                + b"".join(struct.pack(">hhhb", *api, 0) for api in known)
+                + bytes(5)
+            )
         if key == HANDSHAKE:
             return struct.pack(">hih5s", 0, 1, 5, b"PLAIN")
         if key == AUTHENTICATE:
-            return struct.pack(">hh7si", 0 if request[4:] == self.server.login else 58, 7, b"Invalid", 0)
+            return struct.pack(
+                ">hh7si",
+                0 if request[4:] == self.server.login else 58,
+                7,
+                b"Invalid",
+                0,
+            )
         if key == METADATA:
-            broker = struct.pack(">iih9si", 1, 1, 9, b"127.0.0.1", self.server.server_address[1])
+            broker = struct.pack(
+                ">iih9si", 1, 1, 9, b"127.0.0.1", self.server.server_address[1]
+            )
             # librdkafka reserves memory by the size of the answer, so a tiny one needs padding.
-            return broker + struct.pack(">ihhsihiiiiii", 1, 0, 1, b"t", 1, 0, 0, 1, 1, 1, 1, 1) + bytes(200)
+            return (
+                broker
+                + struct.pack(">ihhsihiiiiii", 1, 0, 1, b"t", 1, 0, 0, 1, 1, 1, 1, 1)
+                + bytes(200)
+            )
         if key == OFFSETS:
-            return bytes(4) + topic + struct.pack(">hqq", 0, -1, END if request[-8:] == b"\xff" * 8 else 2)
-        records = b"" if struct.unpack(">q", request[-12:-4]) == (END,) else b"".join(self.server.log)
+            return (
+                bytes(4)
+                + topic
+                + struct.pack(">hqq", 0, -1, END if request[-8:] == b"\xff" * 8 else 2)
+            )
+        records = (
+            b""
+            if struct.unpack(">q", request[-12:-4]) == (END,)
+            else b"".join(self.server.log)
+        )
         time.sleep(0 if records else 0.05)
-        return bytes(4) + topic + struct.pack(">hqqiqqi", 0, END, END, 1, PRODUCER, 6, len(records)) + records
+        return (
+            bytes(4)
+            + topic
+            + struct.pack(">hqqiqqi", 0, END, END, 1, PRODUCER, 6, len(records))
+            + records
+        )
 
     def handle(self):
         with contextlib.suppress(ConnectionError):

@@ -1,4 +1,4 @@
-"""A proxy in front of fakesnow, with the parts of Snowflake's protocol that fakesnow lacks. `warehouse.py` has the tests.
+"""A proxy in front of fakesnow, with the parts of Snowflake's protocol that fakesnow lacks.
 
 Runi finds it in `HTTPS_PROXY`, so it uses TLS and the real names of hosts. The proxy is also the store of each cloud. What it knows about
 the protocol comes from the sources of Snowflake's drivers, and it lets their code check what can be checked.
@@ -27,7 +27,10 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from cryptography.hazmat.primitives.asymmetric import rsa
 from snowflake.connector.auth.keypair import AuthByKeyPair
-from snowflake.connector.encryption_util import EncryptionMetadata, SnowflakeEncryptionUtil
+from snowflake.connector.encryption_util import (
+    EncryptionMetadata,
+    SnowflakeEncryptionUtil,
+)
 from snowflake.connector.storage_client import SnowflakeFileEncryptionMaterial
 
 SERVER = "acme-main.snowflakecomputing.com"
@@ -38,29 +41,72 @@ AWS = {"AWS_KEY_ID": "id", "AWS_SECRET_KEY": "key", "AWS_TOKEN": "token"}
 
 # For each cloud: the host of its store, the start of its metadata, and what `put` says about it.
 CLOUDS = {
-    "S3": ("sfc.s3.eu-west-1.amazonaws.com", "x-amz-meta-", {"region": "eu-west-1", "endPoint": None, "creds": AWS}),
-    "AZURE": ("sfc.blob.core.windows.net", "x-ms-meta-", {"storageAccount": "sfc", "endPoint": "blob.core.windows.net", "creds": {"AZURE_SAS_TOKEN": "?sig=a%2Bb"}}),
-    "GCS": ("storage.googleapis.com", "x-goog-meta-", {"region": "US-CENTRAL1", "presignedUrl": None, "creds": {"GCS_ACCESS_TOKEN": "token"}}),
-}  # fmt: skip
-AUTHORITY.issue_cert(SERVER, *(host for host, *_ in CLOUDS.values())).configure_cert(TLS)
+    "S3": (
+        "sfc.s3.eu-west-1.amazonaws.com",
+        "x-amz-meta-",
+        {"region": "eu-west-1", "endPoint": None, "creds": AWS},
+    ),
+    "AZURE": (
+        "sfc.blob.core.windows.net",
+        "x-ms-meta-",
+        {
+            "storageAccount": "sfc",
+            "endPoint": "blob.core.windows.net",
+            "creds": {"AZURE_SAS_TOKEN": "?sig=a%2Bb"},
+        },
+    ),
+    "GCS": (
+        "storage.googleapis.com",
+        "x-goog-meta-",
+        {
+            "region": "US-CENTRAL1",
+            "presignedUrl": None,
+            "creds": {"GCS_ACCESS_TOKEN": "token"},
+        },
+    ),
+}
+AUTHORITY.issue_cert(SERVER, *(host for host, *_ in CLOUDS.values())).configure_cert(
+    TLS
+)
 
 # The transactions of fakesnow fail where those of Snowflake would wait for each other.
 TURN = threading.RLock()
 
 
 def failure(code, message, state=None):
-    return {"success": False, "code": code, "message": message, "data": {"sqlState": state, "queryId": "01b2"}}
+    return {
+        "success": False,
+        "code": code,
+        "message": message,
+        "data": {"sqlState": state, "queryId": "01b2"},
+    }
 
 
-class Front(ThreadingHTTPServer):
+class SnowflakeProxy(ThreadingHTTPServer):
     """`before(sql)` can replace the answer to a statement. With `is_hostile`, each answer takes the longest way that the protocol has."""
 
     def __init__(self, port, cloud, is_hostile):
         super().__init__(("127.0.0.1", 0), Handler)
-        self.fake, self.cloud, self.is_hostile = f"http://127.0.0.1:{port}", cloud, is_hostile
+        self.fake, self.cloud, self.is_hostile = (
+            f"http://127.0.0.1:{port}",
+            cloud,
+            is_hostile,
+        )
         self.before = lambda sql: None
-        self.sessions, self.masters, self.answers, self.chunks, self.uploads = {}, {}, {}, {}, {}
-        self.logins, self.statements, self.problems, self.seen, self.requests = [], [], [], set(), 0
+        self.sessions, self.masters, self.answers, self.chunks, self.uploads = (
+            {},
+            {},
+            {},
+            {},
+            {},
+        )
+        self.logins, self.statements, self.problems, self.seen, self.requests = (
+            [],
+            [],
+            [],
+            set(),
+            0,
+        )
         self.schemas, self.homes = {}, {}
         self.aborted = threading.Event()
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -69,7 +115,11 @@ class Front(ThreadingHTTPServer):
         """A killed client breaks its connection."""
 
     def forward(self, path, body, token=None):
-        request = urllib.request.Request(self.fake + path, json.dumps(body).encode(), {"Authorization": f'Snowflake Token="{token}"'})
+        request = urllib.request.Request(
+            self.fake + path,
+            json.dumps(body).encode(),
+            {"Authorization": f'Snowflake Token="{token}"'},
+        )
         with TURN, urllib.request.urlopen(request) as answer:
             return json.load(answer)
 
@@ -84,13 +134,27 @@ class Front(ThreadingHTTPServer):
         try:
             if data["AUTHENTICATOR"] == "SNOWFLAKE_JWT":
                 issuer = f"ACME-MAIN.ANN.{AuthByKeyPair.calculate_public_key_fingerprint(KEY)}"
-                jwt.decode(data["TOKEN"], KEY.public_key(), ["RS256"], issuer=issuer, subject="ACME-MAIN.ANN", options={"require": ["exp", "iat"]})
+                jwt.decode(
+                    data["TOKEN"],
+                    KEY.public_key(),
+                    ["RS256"],
+                    issuer=issuer,
+                    subject="ACME-MAIN.ANN",
+                    options={"require": ["exp", "iat"]},
+                )
             else:
-                assert data["PASSWORD" if data["AUTHENTICATOR"] == "SNOWFLAKE" else "TOKEN"] == "secret"
+                assert (
+                    data[
+                        "PASSWORD" if data["AUTHENTICATOR"] == "SNOWFLAKE" else "TOKEN"
+                    ]
+                    == "secret"
+                )
         except (jwt.InvalidTokenError, AssertionError):
             return failure("390100", "Incorrect username or password was specified.")
         answer = self.forward(path, body)
-        answer["data"]["token"], answer["data"]["masterToken"] = self.tokens(answer["data"]["token"])
+        answer["data"]["token"], answer["data"]["masterToken"] = self.tokens(
+            answer["data"]["token"]
+        )
         if query["databaseName"] == "missing":
             answer["data"]["sessionInfo"]["databaseName"] = None
         return answer
@@ -105,7 +169,12 @@ class Front(ThreadingHTTPServer):
             old, session = self.masters.pop(token)
             assert body == {"oldSessionToken": old, "requestType": "RENEW"}, body
             self.seen.add("renewal")
-            return {"success": True, "data": dict(zip(["sessionToken", "masterToken"], self.tokens(session)))}
+            return {
+                "success": True,
+                "data": dict(
+                    zip(["sessionToken", "masterToken"], self.tokens(session))
+                ),
+            }
         self.requests += 1
         if token not in self.sessions or self.is_hostile and self.requests % 7 == 0:
             self.sessions.pop(token, None)
@@ -113,16 +182,26 @@ class Front(ThreadingHTTPServer):
         if route == "/session":
             return self.forward(path, body, self.sessions.pop(token))
         if route == "/queries/v1/abort-request":
-            self.answers[body["requestId"]] = failure("000604", "SQL execution canceled", "57014")
+            self.answers[body["requestId"]] = failure(
+                "000604", "SQL execution canceled", "57014"
+            )
             self.aborted.set()
             return {"success": True}
         key = query["requestId"] if body else route.split("/")[2]
-        waiting = {"success": True, "code": "333333", "data": {"getResultUrl": f"/queries/{key}/result"}}
+        waiting = {
+            "success": True,
+            "code": "333333",
+            "data": {"getResultUrl": f"/queries/{key}/result"},
+        }
         if key not in self.answers:
             sql = body["sqlText"]
             self.statements.append(sql)
-            self.answers[key] = self.before(sql) or self.run(sql, body, headers, self.sessions[token])
-            if self.is_hostile and sql.startswith(("begin", "create temporary table runi_lines")):
+            self.answers[key] = self.before(sql) or self.run(
+                sql, body, headers, self.sessions[token]
+            )
+            if self.is_hostile and sql.startswith(
+                ("begin", "create temporary table runi_lines")
+            ):
                 # The statement has run, but its answer is lost.
                 self.seen.add("lost answer")
                 return 503 if sql.startswith("begin") else 403
@@ -133,22 +212,39 @@ class Front(ThreadingHTTPServer):
 
     def run(self, sql, body, headers, session):
         statements = sql.split(";\n")
-        assert len(statements) == body["parameters"].get("MULTI_STATEMENT_COUNT", 1), sql
+        assert len(statements) == body["parameters"].get("MULTI_STATEMENT_COUNT", 1), (
+            sql
+        )
         assert " is not true" not in sql, "Snowflake has no such operator"
-        if changed := re.fullmatch(r"(?:use schema|create schema if not exists) (.*)", sql):
+        if changed := re.fullmatch(
+            r"(?:use schema|create schema if not exists) (.*)", sql
+        ):
             self.schemas[session] = changed[1]
         if "runi_rows_" in sql:
-            assert self.homes.setdefault(session, self.schemas[session]) == self.schemas[session], "a temporary table is in another schema"
+            assert (
+                self.homes.setdefault(session, self.schemas[session])
+                == self.schemas[session]
+            ), "a temporary table is in another schema"
         if body["describeOnly"]:
             return {"success": True, "data": {}}
         if sql.startswith("begin"):
-            assert statements[-1] == "commit" and not any(it.startswith(("create", "drop", "alter")) for it in statements), "it would not be atomic"
+            assert statements[-1] == "commit" and not any(
+                it.startswith(("create", "drop", "alter")) for it in statements
+            ), "it would not be atomic"
         with TURN:
             for statement in statements:
-                answer = self.forward("/queries/v1/query-request", {"sqlText": statement}, session)
+                answer = self.forward(
+                    "/queries/v1/query-request", {"sqlText": statement}, session
+                )
                 if not answer["success"] and len(statements) > 1:
-                    self.forward("/queries/v1/query-request", {"sqlText": "rollback"}, session)
-                    return failure("100132", f"Execution of multiple statements failed. {answer['message']}", "P0000")
+                    self.forward(
+                        "/queries/v1/query-request", {"sqlText": "rollback"}, session
+                    )
+                    return failure(
+                        "100132",
+                        f"Execution of multiple statements failed. {answer['message']}",
+                        "P0000",
+                    )
         data = answer["data"]
         if sql.startswith("put"):
             assert headers["Accept"] == "application/json"
@@ -159,26 +255,53 @@ class Front(ThreadingHTTPServer):
 
     def cut(self, data, is_query):
         """Leaves the first row in the answer, and moves the others to chunks. Only queries have their rows in Arrow."""
-        table = pa.ipc.open_stream(base64.b64decode(data.pop("rowsetBase64"))).read_all()
-        first, *others = [table.slice(0, 1), *(table.slice(at, 5) for at in range(1, len(table), 5))]
+        table = pa.ipc.open_stream(
+            base64.b64decode(data.pop("rowsetBase64"))
+        ).read_all()
+        first, *others = [
+            table.slice(0, 1),
+            *(table.slice(at, 5) for at in range(1, len(table), 5)),
+        ]
         if is_query:
-            data["rowsetBase64"], chunks = base64.b64encode(stream(first)).decode(), map(stream, others)
+            data["rowsetBase64"], chunks = (
+                base64.b64encode(stream(first)).decode(),
+                map(stream, others),
+            )
         else:
-            rows = lambda part: [[None if cell is None else str(cell) for cell in row.values()] for row in part.to_pylist()]
+            rows = lambda part: [
+                [None if cell is None else str(cell) for cell in row.values()]
+                for row in part.to_pylist()
+            ]
             data.update(queryResultFormat="json", rowset=rows(first))
             chunks = (json.dumps(rows(part))[1:-1].encode() for part in others)
-        named = {f"/results/{uuid.uuid4().hex}": gzip.compress(chunk) for chunk in chunks}
+        named = {
+            f"/results/{uuid.uuid4().hex}": gzip.compress(chunk) for chunk in chunks
+        }
         self.chunks |= named
-        data.update(chunks=[{"url": f"https://{CLOUDS[self.cloud][0]}{name}"} for name in named], chunkHeaders={"x-key": "of chunks"})
+        data.update(
+            chunks=[
+                {"url": f"https://{CLOUDS[self.cloud][0]}{name}"} for name in named
+            ],
+            chunkHeaders={"x-key": "of chunks"},
+        )
 
     def redirect(self, data):
         """Sends the client to the store of a cloud."""
-        master = base64.b64encode(os.urandom(32 if self.cloud == "AZURE" else 16)).decode()
+        master = base64.b64encode(
+            os.urandom(32 if self.cloud == "AZURE" else 16)
+        ).decode()
         directory, name = uuid.uuid4().hex, data["src_locations"][0].split("/")[-1]
         path = f"{'' if self.cloud == 'S3' else '/sfc'}/tables/{directory}/{name}"
         self.uploads[path] = (master, data["stageInfo"]["presignedUrl"])
-        data["stageInfo"] = {"locationType": self.cloud, "location": f"sfc/tables/{directory}/"} | CLOUDS[self.cloud][2]
-        data["encryptionMaterial"] = {"queryStageMasterKey": master, "queryId": "01b2", "smkId": 2**60 + 1}
+        data["stageInfo"] = {
+            "locationType": self.cloud,
+            "location": f"sfc/tables/{directory}/",
+        } | CLOUDS[self.cloud][2]
+        data["encryptionMaterial"] = {
+            "queryStageMasterKey": master,
+            "queryId": "01b2",
+            "smkId": 2**60 + 1,
+        }
 
     def of_store(self, host, path, headers, body):
         own, prefix, _ = CLOUDS[self.cloud]
@@ -188,24 +311,66 @@ class Front(ThreadingHTTPServer):
             self.seen.add("chunk")
             return self.chunks[path]
         if self.cloud == "S3":
-            signed = headers["Authorization"].split("SignedHeaders=")[1].split(",")[0].split(";")
-            assert all(name.lower() in signed for name in headers if name.lower().startswith("x-amz-")) and headers["x-amz-security-token"] == "token"
-            request = AWSRequest("PUT", f"https://{host}{path}", {name: headers[name] for name in signed})
+            signed = (
+                headers["Authorization"]
+                .split("SignedHeaders=")[1]
+                .split(",")[0]
+                .split(";")
+            )
+            assert (
+                all(
+                    name.lower() in signed
+                    for name in headers
+                    if name.lower().startswith("x-amz-")
+                )
+                and headers["x-amz-security-token"] == "token"
+            )
+            request = AWSRequest(
+                "PUT", f"https://{host}{path}", {name: headers[name] for name in signed}
+            )
             request.context["timestamp"] = headers["x-amz-date"]
             signer = S3SigV4Auth(Credentials("id", "key", "token"), "s3", "eu-west-1")
-            assert headers["Authorization"].endswith(signer.signature(signer.string_to_sign(request, signer.canonical_request(request)), request))
-            key, iv, material = (headers[f"{prefix}x-amz-{name}"] for name in ("key", "iv", "matdesc"))
+            assert headers["Authorization"].endswith(
+                signer.signature(
+                    signer.string_to_sign(request, signer.canonical_request(request)),
+                    request,
+                )
+            )
+            key, iv, material = (
+                headers[f"{prefix}x-amz-{name}"] for name in ("key", "iv", "matdesc")
+            )
         else:
-            assert path.endswith("?sig=a%2Bb") and headers["x-ms-blob-type"] == "BlockBlob" or headers["Authorization"] == "Bearer token"
-            data, material = json.loads(headers[f"{prefix}encryptiondata"]), headers[f"{prefix}matdesc"]
-            key, iv = data["WrappedContentKey"]["EncryptedKey"], data["ContentEncryptionIV"]
+            assert (
+                path.endswith("?sig=a%2Bb")
+                and headers["x-ms-blob-type"] == "BlockBlob"
+                or headers["Authorization"] == "Bearer token"
+            )
+            data, material = (
+                json.loads(headers[f"{prefix}encryptiondata"]),
+                headers[f"{prefix}matdesc"],
+            )
+            key, iv = (
+                data["WrappedContentKey"]["EncryptedKey"],
+                data["ContentEncryptionIV"],
+            )
         master, target = self.uploads[urlsplit(path).path]
-        assert json.loads(material) == {"queryId": "01b2", "smkId": str(2**60 + 1), "keySize": str(len(base64.b64decode(master)) * 8)}, material
+        assert json.loads(material) == {
+            "queryId": "01b2",
+            "smkId": str(2**60 + 1),
+            "keySize": str(len(base64.b64decode(master)) * 8),
+        }, material
         plain = io.BytesIO()
-        SnowflakeEncryptionUtil.decrypt_stream(EncryptionMetadata(key, iv, material), SnowflakeFileEncryptionMaterial(master, "01b2", 1), io.BytesIO(body), plain)
+        SnowflakeEncryptionUtil.decrypt_stream(
+            EncryptionMetadata(key, iv, material),
+            SnowflakeFileEncryptionMaterial(master, "01b2", 1),
+            io.BytesIO(body),
+            plain,
+        )
         digest = headers[f"{prefix}sfc{'' if self.cloud == 'AZURE' else '-'}digest"]
         assert base64.b64decode(digest) == hashlib.sha256(plain.getvalue()).digest()
-        urllib.request.urlopen(urllib.request.Request(target, plain.getvalue(), method="PUT")).close()
+        urllib.request.urlopen(
+            urllib.request.Request(target, plain.getvalue(), method="PUT")
+        ).close()
         return b""
 
 
@@ -231,16 +396,33 @@ class Handler(BaseHTTPRequestHandler):
         self.close_connection = False
 
     def do_POST(self):
-        body = None if self.command == "GET" else self.rfile.read(int(self.headers["Content-Length"]))
+        body = (
+            None
+            if self.command == "GET"
+            else self.rfile.read(int(self.headers["Content-Length"]))
+        )
         try:
             if self.headers["Host"] == SERVER:
-                answer = self.server.of_server(self.path, self.headers, body and json.loads(body))
+                answer = self.server.of_server(
+                    self.path, self.headers, body and json.loads(body)
+                )
             else:
-                answer = self.server.of_store(self.headers["Host"], self.path, self.headers, body)
+                answer = self.server.of_store(
+                    self.headers["Host"], self.path, self.headers, body
+                )
         except Exception as error:
-            self.server.problems.append(f"{self.path}: {error!r}: {error.read() if isinstance(error, urllib.error.HTTPError) else ''}")
+            self.server.problems.append(
+                f"{self.path}: {error!r}: {error.read() if isinstance(error, urllib.error.HTTPError) else ''}"
+            )
             answer = 400
-        status, answer = (answer, b"") if isinstance(answer, int) else (200, answer if isinstance(answer, bytes) else json.dumps(answer).encode())
+        status, answer = (
+            (answer, b"")
+            if isinstance(answer, int)
+            else (
+                200,
+                answer if isinstance(answer, bytes) else json.dumps(answer).encode(),
+            )
+        )
         self.send_response(status)
         self.send_header("Content-Length", str(len(answer)))
         self.end_headers()

@@ -9,21 +9,59 @@ COLUMNS = {
     "id": ("int64", "int", []),
     "n": ("int64", "int", ["", "0", "1", "2", "3", "-1", "-7", "1000000007"]),
     "k": ("int32", "small", ["", "0", "1", "2", "3", "-2", "2147483647"]),
-    "p": ("decimal(10, 2)", "decimal", ["", "0.00", "1.50", "-2.25", "99999999.99", "0.01", "1.00"]),
-    "q": ("decimal(18, 6)", "decimal", ["", "0.000000", "1.500000", "-0.000001", "123456789012.345678"]),
+    "p": (
+        "decimal(10, 2)",
+        "decimal",
+        ["", "0.00", "1.50", "-2.25", "99999999.99", "0.01", "1.00"],
+    ),
+    "q": (
+        "decimal(18, 6)",
+        "decimal",
+        ["", "0.000000", "1.500000", "-0.000001", "123456789012.345678"],
+    ),
     "f": ("float64", "float", ["", "0.0", "-0.0", "0.5", "-2.25", "1024.0", "3.0"]),
-    "s": ("string", "text", ["", '""', "a", "A", "ab", "b%", "a_b", "é", '" x "', "10", "日本"]),
+    "s": (
+        "string",
+        "text",
+        ["", '""', "a", "A", "ab", "b%", "a_b", "é", '" x "', "10", "日本"],
+    ),
     "b": ("boolean", "bool", ["", "true", "false"]),
-    "d": ("date", "date", ["", "1970-01-01", "2024-02-29", "2023-12-31", "1900-03-01", "9999-12-31", "2024-03-31"]),
+    "d": (
+        "date",
+        "date",
+        [
+            "",
+            "1970-01-01",
+            "2024-02-29",
+            "2023-12-31",
+            "1900-03-01",
+            "9999-12-31",
+            "2024-03-31",
+        ],
+    ),
     "t": (
         "timestamp",
         "time",
-        ["", "1970-01-01T00:00:00", "2024-02-29T23:59:59.999999", "1969-12-31T23:59:59.5", "9999-12-31T23:59:59", "2024-03-31T02:30:00"],
+        [
+            "",
+            "1970-01-01T00:00:00",
+            "2024-02-29T23:59:59.999999",
+            "1969-12-31T23:59:59.5",
+            "9999-12-31T23:59:59",
+            "2024-03-31T02:30:00",
+        ],
     ),
     "u": (
         "timestamp(UTC)",
         "instant",
-        ["", "1970-01-01T00:00:00Z", "2024-10-27T00:30:00Z", "2024-10-27T01:30:00Z", "9999-12-31T08:00:00Z", "1899-12-31T12:00:00.25Z"],
+        [
+            "",
+            "1970-01-01T00:00:00Z",
+            "2024-10-27T00:30:00Z",
+            "2024-10-27T01:30:00Z",
+            "9999-12-31T08:00:00Z",
+            "1899-12-31T12:00:00.25Z",
+        ],
     ),
 }
 
@@ -200,7 +238,12 @@ EXPRESSIONS = {
         "cast({instant} at time zone 'Europe/Paris' as timestamp)",
         "cast({instant} at time zone 'America/New_York' as timestamp)",
     ],
-    "instant": ["coalesce({instant}, {instant})", "{instant} - interval '2 hours'", "date_trunc('hour', {instant})", "cast({time} as timestamptz)"],
+    "instant": [
+        "coalesce({instant}, {instant})",
+        "{instant} - interval '2 hours'",
+        "date_trunc('hour', {instant})",
+        "cast({time} as timestamptz)",
+    ],
 }
 
 # `{inner}` is what follows `from` in a sub-query, which may read the outer row. `{inner:int}` is one of its columns.
@@ -238,8 +281,22 @@ AGGREGATES = {
         "count(*) filter (where {bool})",
         "max({int}) filter (where {bool})",
     ],
-    "decimal": ["sum({decimal})", "sum(distinct {decimal})", "min({decimal})", "max({decimal})", "sum({decimal}) filter (where {bool})"],
-    "float": ["avg({int})", "avg({float})", "avg(distinct {int})", "sum({float})", "min({float})", "max({float})", "stddev({int})"],
+    "decimal": [
+        "sum({decimal})",
+        "sum(distinct {decimal})",
+        "min({decimal})",
+        "max({decimal})",
+        "sum({decimal}) filter (where {bool})",
+    ],
+    "float": [
+        "avg({int})",
+        "avg({float})",
+        "avg(distinct {int})",
+        "sum({float})",
+        "min({float})",
+        "max({float})",
+        "stddev({int})",
+    ],
     "text": [
         "min({text})",
         "max({text})",
@@ -298,10 +355,16 @@ WINDOWS = {
         "percent_rank() over (order by {int})",
         "cume_dist() over (partition by {any} order by {any})",
     ],
-    "decimal": ["sum({decimal}) over (order by {keys} rows between 1 preceding and 1 following)", "max({decimal}) over (partition by {any})"],
+    "decimal": [
+        "sum({decimal}) over (order by {keys} rows between 1 preceding and 1 following)",
+        "max({decimal}) over (partition by {any})",
+    ],
     "bool": [
         "bool_or({bool}) over (order by {keys} rows between 1 preceding and current row)",
         "bool_and({bool}) over (partition by {any} order by {keys} rows between 1 preceding and 1 following)",
     ],
-    "time": ["max({time}) over (order by {keys})", "lag({time}) over (partition by {any} order by {keys})"],
+    "time": [
+        "max({time}) over (order by {keys})",
+        "lag({time}) over (partition by {any} order by {keys})",
+    ],
 }

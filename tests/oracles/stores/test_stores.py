@@ -1,6 +1,6 @@
-"""Writes to an object store and reads from it again. Called by `.ci/stores` for S3 and Google, and by `.ci/azure`."""
+"""Files and Delta tables in S3 (moto), Azure (Azurite) and a stand-in for GCS."""
 
-import argparse
+import base64
 import gzip
 import http.server
 import json
@@ -10,12 +10,10 @@ import shutil
 import signal
 import ssl
 import subprocess
-import tempfile
 import threading
 import time
 import urllib.parse
 import urllib.request
-from pathlib import Path
 
 import jwt
 import pyarrow.csv
@@ -23,11 +21,16 @@ import pyarrow.dataset
 import pyarrow.fs
 import pyarrow.json
 import pyarrow.parquet
+import pytest
 import trustme
 from deltalake import DeltaTable
 
-import buckets
-import workspace
+from support import buckets
+from support.servers import free_port, serve
+from support.workspace import (
+    Workspace,
+    delta,
+)
 
 CONTRACTS = """Contract: Row
   @version(1.0.0)
@@ -72,177 +75,331 @@ Scenario: Down
   @sink(type=csv, path="out/rows.csv", contract=Row)
 """
 
-MODES = {"overwrite": "", "append": ", mode=append", "replace": ', mode=replace, by="city"', "merge": ', mode=merge, delete="gone"'}
+MODES = {
+    "overwrite": "",
+    "append": ", mode=append",
+    "replace": ', mode=replace, by="city"',
+    "merge": ', mode=merge, delete="gone"',
+}
 
 
 def tables(place):
     """A feature that writes a table with each mode."""
-    lines = ["Feature: Tables", "", "Scenario: Load", '  @source(type=csv, path="in/*.csv", contract=Change) as changes']
+    lines = [
+        "Feature: Tables",
+        "",
+        "Scenario: Load",
+        '  @source(type=csv, path="in/*.csv", contract=Change) as changes',
+    ]
     for mode, settings in MODES.items():
         partition = ', partition="city"' if mode != "append" else ""
-        lines.append(f'  @sink(type=delta, path="{place}/{mode}", contract=Change, name={mode}{settings}{partition})')
-    lines += ["  @step(name=Versions)", "    @do  valid_from = to_timestamp_seconds(at)", "    @then valid_from is not null",
-              f'  @sink(type=delta, path="{place}/history", contract=Version, mode=history, delete="gone")']
+        lines.append(
+            f'  @sink(type=delta, path="{place}/{mode}", contract=Change, name={mode}{settings}{partition})'
+        )
+    lines += [
+        "  @step(name=Versions)",
+        "    @do  valid_from = to_timestamp_seconds(at)",
+        "    @then valid_from is not null",
+        f'  @sink(type=delta, path="{place}/history", contract=Version, mode=history, delete="gone")',
+    ]
     return "\n".join(lines) + "\n"
 
 
-class Workspace(workspace.Workspace):
+class BucketWorkspace(Workspace):
     """A workspace with access to the bucket. In `features`, `s3://bucket` stands for the bucket of any store."""
 
-    def __init__(self, args, root, features):
-        self.bucket = args.bucket
-        files = {"Runi.toml": '[workspace]\nname = "stores"\n', "contracts/all.contract": CONTRACTS}
-        super().__init__(args.runi, root, files | {"features/all.dsl": features.replace("s3://bucket", self.bucket.address)}, self.bucket.settings)
+    def __init__(self, runi, bucket, root, features):
+        self.bucket = bucket
+        files = {
+            "Runi.toml": '[workspace]\nname = "stores"\n',
+            "contracts/all.contract": CONTRACTS,
+        }
+        super().__init__(
+            runi,
+            root,
+            files
+            | {
+                "features/all.dsl": features.replace("s3://bucket", self.bucket.address)
+            },
+            self.bucket.settings,
+        )
 
     def rows(self, table):
         """The rows of a table, as another program reads them."""
-        return sorted(str(sorted(row.items())) for row in workspace.delta(table, self.bucket.reader).to_pylist())
+        return sorted(
+            str(sorted(row.items()))
+            for row in delta(table, self.bucket.reader).to_pylist()
+        )
 
 
-def files(args, root, bucket):
-    space = Workspace(args, root, FILES)
+@pytest.fixture
+def azure(node_modules):
+    port = free_port()
+    options = f"--blobHost 127.0.0.1 --blobPort {port} --inMemoryPersistence --disableTelemetry --skipApiVersionCheck --silent"
+    account = {"AZURITE_ACCOUNTS": f"tests:{base64.b64encode(b'secret').decode()}"}
+    with serve(
+        port,
+        [node_modules / ".bin/azurite-blob", *options.split()],
+        env=os.environ | account,
+    ):
+        yield buckets.Azure(f"http://127.0.0.1:{port}")
+
+
+@pytest.fixture
+def gcs(s3_endpoint):
+    return buckets.Google(s3_endpoint)
+
+
+@pytest.fixture
+def bucket(request):
+    """An empty bucket, in S3 unless the test is decorated with `stores`."""
+    return request.getfixturevalue(getattr(request, "param", "s3"))
+
+
+def stores(*names):
+    return pytest.mark.parametrize("bucket", names, indirect=True)
+
+
+@stores("s3", "gcs", "azure")
+def test_files(runi, bucket, tmp_path):
+    workspace = BucketWorkspace(runi, bucket, tmp_path, FILES)
     # The second run replaces the objects of the first one. They need several requests.
     for rows in (10, 200_000):
-        expected = "id,name\n" + "".join(f"{n},name {n} {'x' * 50}\n" for n in range(rows))
-        space.write("in/rows.csv", expected)
-        space.run("run")
-        assert (space.root / "out/rows.csv").read_text() == expected, f"{rows} rows are not the same"
+        expected = "id,name\n" + "".join(
+            f"{n},name {n} {'x' * 50}\n" for n in range(rows)
+        )
+        workspace.write("in/rows.csv", expected)
+        workspace.run("run")
+        assert (workspace.root / "out/rows.csv").read_text() == expected, (
+            f"{rows} rows are not the same"
+        )
         keys = bucket.keys("data")
         assert keys == ["data/rows.csv", "data/rows.parquet"], keys
 
 
-def formats(args, root, bucket):
+@stores(pytest.param("s3", marks=pytest.mark.fast), "gcs", "azure")
+def test_formats(runi, bucket, tmp_path):
     """Arrow reads each format that Runi has written to the store, and Runi reads it, too."""
     readers = {
         "csv": pyarrow.csv.read_csv,
         "csv.gz": lambda data: pyarrow.csv.read_csv(gzip.open(data)),
         "json": pyarrow.json.read_json,
-        "json.zst": lambda data: pyarrow.json.read_json(pyarrow.CompressedInputStream(data, "zstd")),
+        "json.zst": lambda data: pyarrow.json.read_json(
+            pyarrow.CompressedInputStream(data, "zstd")
+        ),
         "parquet": pyarrow.parquet.read_table,
         "arrow": lambda data: pyarrow.ipc.open_file(data).read_all(),
     }
     lines = ["Feature: Formats"]
     for number, ending in enumerate(readers):
         place = f'type={ending.split(".")[0]}, path="s3://bucket/formats/rows.{ending}", contract=Row'
-        lines += ["", f"Scenario: Up {number}", '  @source(type=csv, path="in.csv", contract=Row) as rows', f"  @sink({place})",
-                  "", f"Scenario: Down {number}", f"  @source({place}) as rows", f'  @sink(type=csv, path="out/{ending}.csv", contract=Row)']
-    space, rows = Workspace(args, root, "\n".join(lines) + "\n"), [{"id": n, "name": f"Zoë {n}"} for n in range(3000)]
-    space.write("in.csv", "id,name\n" + "".join(f"{row['id']},{row['name']}\n" for row in rows))
-    space.run("run")
+        lines += [
+            "",
+            f"Scenario: Up {number}",
+            '  @source(type=csv, path="in.csv", contract=Row) as rows',
+            f"  @sink({place})",
+            "",
+            f"Scenario: Down {number}",
+            f"  @source({place}) as rows",
+            f'  @sink(type=csv, path="out/{ending}.csv", contract=Row)',
+        ]
+    workspace, rows = (
+        BucketWorkspace(runi, bucket, tmp_path, "\n".join(lines) + "\n"),
+        [{"id": n, "name": f"Zoë {n}"} for n in range(3000)],
+    )
+    workspace.write(
+        "in.csv", "id,name\n" + "".join(f"{row['id']},{row['name']}\n" for row in rows)
+    )
+    workspace.run("run")
     for ending, read in readers.items():
-        assert read(pyarrow.BufferReader(bucket.get(f"formats/rows.{ending}"))).to_pylist() == rows, ending
-        assert space.read(f"out/{ending}.csv") == space.read("in.csv"), ending
+        assert (
+            read(pyarrow.BufferReader(bucket.get(f"formats/rows.{ending}"))).to_pylist()
+            == rows
+        ), ending
+        assert workspace.read(f"out/{ending}.csv") == workspace.read("in.csv"), ending
     assert len(bucket.keys("formats")) == len(readers)
 
 
-def names(args, root, bucket):
+@stores(pytest.param("s3", marks=pytest.mark.fast), "gcs", "azure")
+def test_object_names(runi, bucket, tmp_path):
     """The name of an object is what people write, also if it looks like a part of a URL. The library for Delta tables refuses some."""
     wanted = ["names/a b.csv", "names/a%20b.csv", "names/a%zz.csv", "names/é.csv"]
     lines = ["Feature: Names"]
     for number, name in enumerate(wanted):
         table = f"tables {name[:-4].replace('%20', '%')}"
-        lines += ["", f"Scenario: Up {number}", '  @source(type=csv, path="in.csv", contract=Row) as rows',
-                  f"  @step(name=Own{number})", f"    @do  id = {number}",
-                  f'  @sink(type=csv, path="s3://bucket/{name}", contract=Row)',
-                  f'  @sink(type=delta, path="s3://bucket/{table}", contract=Row, name=t{number})',
-                  "", f"Scenario: Down {number}", f'  @source(type=csv, path="s3://bucket/{name}", contract=Row) as rows',
-                  f'  @source(type=delta, path="s3://bucket/{table}", contract=Row) as others',
-                  f"  @step(name=Both{number})", "    @do  select r.id, o.name from rows r join others o on o.id = r.id",
-                  f'  @sink(type=csv, path="out/{number}.csv", contract=Row)']
-    space = Workspace(args, root, "\n".join(lines) + "\n")
-    space.write("in.csv", "id,name\n9,Ann\n")
+        lines += [
+            "",
+            f"Scenario: Up {number}",
+            '  @source(type=csv, path="in.csv", contract=Row) as rows',
+            f"  @step(name=Own{number})",
+            f"    @do  id = {number}",
+            f'  @sink(type=csv, path="s3://bucket/{name}", contract=Row)',
+            f'  @sink(type=delta, path="s3://bucket/{table}", contract=Row, name=t{number})',
+            "",
+            f"Scenario: Down {number}",
+            f'  @source(type=csv, path="s3://bucket/{name}", contract=Row) as rows',
+            f'  @source(type=delta, path="s3://bucket/{table}", contract=Row) as others',
+            f"  @step(name=Both{number})",
+            "    @do  select r.id, o.name from rows r join others o on o.id = r.id",
+            f'  @sink(type=csv, path="out/{number}.csv", contract=Row)',
+        ]
+    workspace = BucketWorkspace(runi, bucket, tmp_path, "\n".join(lines) + "\n")
+    workspace.write("in.csv", "id,name\n9,Ann\n")
     for _ in range(2):
-        space.run("run")
-        assert [(space.root / f"out/{number}.csv").read_text() for number in range(4)] == [f"id,name\n{number},Ann\n" for number in range(4)]
+        workspace.run("run")
+        assert [
+            (workspace.root / f"out/{number}.csv").read_text() for number in range(4)
+        ] == [f"id,name\n{number},Ann\n" for number in range(4)]
     assert bucket.keys("names") == wanted
 
 
 def partitioned(place, formats):
     """A feature that writes partitions in these formats, and copies each directory to a file."""
-    lines = ["Feature: Partitions", "", "Scenario: Divide", '  @source(type=csv, path="in/rows.csv", contract=Row) as rows']
-    lines += [f'  @sink(type={kind}, path="{place}/{kind}", contract=Row, name={kind}, partition=name)' for kind in formats]
+    lines = [
+        "Feature: Partitions",
+        "",
+        "Scenario: Divide",
+        '  @source(type=csv, path="in/rows.csv", contract=Row) as rows',
+    ]
+    lines += [
+        f'  @sink(type={kind}, path="{place}/{kind}", contract=Row, name={kind}, partition=name)'
+        for kind in formats
+    ]
     for kind in formats:
-        lines += ["", f"Scenario: Read {kind}", f'  @source(type={kind}, path="{place}/{kind}/", contract=Row) as rows',
-                  f"  @step(name=Sorted{kind})", "    @do  select * from rows order by id",
-                  f'  @sink(type=csv, path="back/{kind}.csv", contract=Row)']
+        lines += [
+            "",
+            f"Scenario: Read {kind}",
+            f'  @source(type={kind}, path="{place}/{kind}/", contract=Row) as rows',
+            f"  @step(name=Sorted{kind})",
+            "    @do  select * from rows order by id",
+            f'  @sink(type=csv, path="back/{kind}.csv", contract=Row)',
+        ]
     return "\n".join(lines) + "\n"
 
 
-def partitions(args, root, bucket):
+def test_partitions(runi, bucket, tmp_path):
     """pyarrow and Runi read the rows of all partitions, on a disk and in a store, also after a run has removed some."""
     formats = {"parquet": "parquet", "csv": "csv", "json": "json", "arrow": "ipc"}
-    store = pyarrow.fs.S3FileSystem(access_key="a", secret_key="b", region="us-east-1", endpoint_override=args.endpoint)
-    for place, directory, system in (("out", f"{root}/out", None), ("s3://bucket/hive", "bucket/hive", store)):
-        space = Workspace(args, root, partitioned(place, formats))
-        for values in (["Rome", "São Paulo", "a/b%20", "x=y+z?#", "..", None, "Rome"], ["Oslo", "Rome"], []):
+    store = pyarrow.fs.S3FileSystem(
+        access_key="a",
+        secret_key="b",
+        region="us-east-1",
+        endpoint_override=bucket.endpoint,
+    )
+    for place, directory, system in (
+        ("out", f"{tmp_path}/out", None),
+        ("s3://bucket/hive", "bucket/hive", store),
+    ):
+        workspace = BucketWorkspace(runi, bucket, tmp_path, partitioned(place, formats))
+        for values in (
+            ["Rome", "São Paulo", "a/b%20", "x=y+z?#", "..", None, "Rome"],
+            ["Oslo", "Rome"],
+            [],
+        ):
             rows = list(enumerate(values))
             text = "id,name\n" + "".join(f"{n},{name or ''}\n" for n, name in rows)
-            space.write("in/rows.csv", text)
-            space.run("run")
+            workspace.write("in/rows.csv", text)
+            workspace.run("run")
             for kind, format in formats.items():
-                assert (space.root / f"back/{kind}.csv").read_text() == text, (place, kind)
+                assert (workspace.root / f"back/{kind}.csv").read_text() == text, (
+                    place,
+                    kind,
+                )
                 # For pyarrow, an empty file is not JSON.
                 if rows or kind != "json":
-                    found = pyarrow.dataset.dataset(f"{directory}/{kind}", format=format, partitioning="hive", filesystem=system)
-                    assert sorted((row["id"], row["name"]) for row in found.to_table().to_pylist()) == rows, (place, kind)
+                    found = pyarrow.dataset.dataset(
+                        f"{directory}/{kind}",
+                        format=format,
+                        partitioning="hive",
+                        filesystem=system,
+                    )
+                    assert (
+                        sorted(
+                            (row["id"], row["name"])
+                            for row in found.to_table().to_pylist()
+                        )
+                        == rows
+                    ), (place, kind)
     keys = bucket.keys("hive/csv")
     assert keys == ["hive/csv/part-runi.csv"], keys
 
 
-def killed_partitions(args, root, bucket):
+def test_killed_partitions(runi, bucket, tmp_path):
     """If a run is killed between two partitions, the next one completes its publish, and keeps foreign objects."""
-    space, killed = Workspace(args, root, partitioned("s3://bucket/halves", ["csv"])), 0
+    workspace = BucketWorkspace(
+        runi, bucket, tmp_path, partitioned("s3://bucket/halves", ["csv"])
+    )
     keys = lambda start: bucket.keys(f"halves/csv/{start}")
     bucket.put("halves/csv/README.md", b"")
     for batch in range(3):
         text = "id,name\n" + "".join(f"{n},{batch}-{n}\n" for n in range(60))
-        space.write("in/rows.csv", text)
-        process = space.start("run", "divide")
+        workspace.write("in/rows.csv", text)
+        process = workspace.start("run", "divide")
         while process.poll() is None and not keys(f"name={batch}-"):
             time.sleep(0.01)
         process.kill()
-        killed += process.wait() != 0
         process.communicate()
-        space.run("run", "read-csv")
-        assert (space.root / "back/csv.csv").read_text() == text, f"batch {batch}"
+        workspace.run("run", "read-csv")
+        assert (workspace.root / "back/csv.csv").read_text() == text, f"batch {batch}"
         assert len(keys("")) == 61, keys("")
-    return f"{killed} killed runs"
 
 
-def encryption(args, root, bucket):
+@pytest.mark.fast
+def test_server_side_encryption(runi, bucket, tmp_path):
     """The store encrypts all objects with the key that the environment names, also those that are copied."""
-    space = Workspace(args, root, FILES.split("Scenario: Down")[0] + tables("s3://bucket/secret/tables").split("Feature: Tables")[1])
-    space.settings |= {"AWS_SERVER_SIDE_ENCRYPTION": "aws:kms", "AWS_SSE_KMS_KEY_ID": "our-key"}
-    space.write("in/rows.csv", "id,name\n1,Ann\n")
-    space.run("run", "up")
-    space.write("in/rows.csv", changes(random.Random(1), 10))
-    space.run("run", "load")
+    workspace = BucketWorkspace(
+        runi,
+        bucket,
+        tmp_path,
+        FILES.split("Scenario: Down")[0]
+        + tables("s3://bucket/secret/tables").split("Feature: Tables")[1],
+    )
+    workspace.env |= {
+        "AWS_SERVER_SIDE_ENCRYPTION": "aws:kms",
+        "AWS_SSE_KMS_KEY_ID": "our-key",
+    }
+    workspace.write("in/rows.csv", "id,name\n1,Ann\n")
+    workspace.run("run", "up")
+    workspace.write("in/rows.csv", changes(random.Random(1), 10))
+    workspace.run("run", "load")
     keys = bucket.keys("data") + bucket.keys("secret")
     assert len(keys) > 8
     for key in keys:
         found = bucket.client.head_object(Bucket="bucket", Key=key)
-        assert (found["ServerSideEncryption"], found["SSEKMSKeyId"]) == ("aws:kms", "our-key"), (key, found)
+        assert (found["ServerSideEncryption"], found["SSEKMSKeyId"]) == (
+            "aws:kms",
+            "our-key",
+        ), (key, found)
 
 
 def changes(draw, count):
-    rows = (f"{draw.randrange(60)},{draw.choice(['Rome', 'São Paulo', 'a/b%', '='])},{at},{draw.choice(['true', 'false', ''])}\n" for at in range(count))
+    rows = (
+        f"{draw.randrange(60)},{draw.choice(['Rome', 'São Paulo', 'a/b%', '='])},{at},{draw.choice(['true', 'false', ''])}\n"
+        for at in range(count)
+    )
     return "id,city,at,gone\n" + "".join(rows)
 
 
-def every_mode(args, root, bucket):
+@stores("s3", "gcs", "azure")
+def test_every_mode(runi, bucket, tmp_path):
     """A table in the store has the same rows as one on the disk, after each batch."""
     place = f"{bucket.address}/tables"
-    remote, local = Workspace(args, f"{root}/remote", tables(place)), Workspace(args, f"{root}/local", tables("out"))
+    remote, local = (
+        BucketWorkspace(runi, bucket, f"{tmp_path}/remote", tables(place)),
+        BucketWorkspace(runi, bucket, f"{tmp_path}/local", tables("out")),
+    )
     draw = random.Random(7)
     for batch in range(5):
         text = changes(draw, 40)
-        for space in (remote, local):
-            space.write("in/rows.csv", text)
-            space.run("run")
-        said = remote.run("run")
-        assert said.count("nothing new") == 4, said
+        for workspace in (remote, local):
+            workspace.write("in/rows.csv", text)
+            workspace.run("run")
+        output = remote.run("run")
+        assert output.count("nothing new") == 4, output
         for mode in [*MODES, "history"]:
-            assert remote.rows(f"{place}/{mode}") == local.rows(f"{local.root}/out/{mode}"), f"batch {batch}, {mode}"
+            assert remote.rows(f"{place}/{mode}") == local.rows(
+                f"{local.root}/out/{mode}"
+            ), f"batch {batch}, {mode}"
     before = remote.rows(f"{place}/append")
     remote.run("table", "compact", f"{place}/append", "--yes")
     assert "no small files" in remote.run("table", "compact", f"{place}/append")
@@ -272,53 +429,96 @@ Scenario: Count
 """
 
 
-def writers(args, root, _):
+@stores("s3", "azure")
+def test_concurrent_writers(runi, bucket, tmp_path):
     """Several machines add rows to one table at the same time."""
-    spaces = [Workspace(args, f"{root}/{n}", APPEND.replace("TABLE", "shared").replace("Load", f"Load {n}")) for n in range(4)]
+    workspaces = [
+        BucketWorkspace(
+            runi,
+            bucket,
+            f"{tmp_path}/{n}",
+            APPEND.replace("TABLE", "shared").replace("Load", f"Load {n}"),
+        )
+        for n in range(4)
+    ]
     for batch in range(5):
-        for n, space in enumerate(spaces):
-            space.write("in/rows.csv", "id,name\n" + "".join(f"{(batch * 4 + n) * 100 + row},x\n" for row in range(100)))
-        running = [space.start("run", f"load-{n}") for n, space in enumerate(spaces)]
-        for space, process in zip(spaces, running):
-            space.finish(process)
-    spaces[0].run("run", "count")
-    assert (spaces[0].root / "out/count.csv").read_text() == "rows,ids\n2000,2000\n"
+        for n, workspace in enumerate(workspaces):
+            workspace.write(
+                "in/rows.csv",
+                "id,name\n"
+                + "".join(f"{(batch * 4 + n) * 100 + row},x\n" for row in range(100)),
+            )
+        running = [
+            workspace.start("run", f"load-{n}")
+            for n, workspace in enumerate(workspaces)
+        ]
+        for workspace, process in zip(workspaces, running):
+            workspace.finish(process)
+    workspaces[0].run("run", "count")
+    assert (workspaces[0].root / "out/count.csv").read_text() == "rows,ids\n2000,2000\n"
 
 
-def kills(args, root, bucket):
+def test_killed_runs_append_once(runi, bucket, tmp_path):
     """A run that is killed and tried again adds its rows once."""
-    space, draw, killed = Workspace(args, root, APPEND.replace("TABLE", "killed")), random.Random(3), 0
+    workspace, draw = (
+        BucketWorkspace(runi, bucket, tmp_path, APPEND.replace("TABLE", "killed")),
+        random.Random(3),
+    )
     for batch in range(15):
-        space.write("in/rows.csv", "id,name\n" + "".join(f"{batch * 5000 + row},x\n" for row in range(5000)))
-        process = space.start("run", "load")
+        workspace.write(
+            "in/rows.csv",
+            "id,name\n" + "".join(f"{batch * 5000 + row},x\n" for row in range(5000)),
+        )
+        process = workspace.start("run", "load")
         time.sleep(draw.uniform(0.05, 0.6))
         process.send_signal(signal.SIGKILL)
-        killed += process.wait() != 0
         process.communicate()
-        space.run("run")
+        workspace.run("run")
         rows = 5000 * (batch + 1)
-        assert (space.root / "out/count.csv").read_text() == f"rows,ids\n{rows},{rows}\n", f"batch {batch}"
-    return f"{killed} killed runs"
+        assert (
+            workspace.root / "out/count.csv"
+        ).read_text() == f"rows,ids\n{rows},{rows}\n", f"batch {batch}"
 
 
-def wider_types(args, root, _):
+@pytest.mark.fast
+def test_type_widening(runi, bucket, tmp_path):
     """Other programs read a table that has got wider types, and use what its log says about the values in each file."""
-    space = Workspace(args, root, APPEND.replace("TABLE", "wider"))
-    space.write("contracts/all.contract", CONTRACTS.replace("id    int64   @required\n  name", "id    int32   @required\n  name"))
-    ids = [range(n * 10, n * 10 + 10) for n in range(3)] + [range(5_000_000_000, 5_000_000_003)]
+    workspace = BucketWorkspace(
+        runi, bucket, tmp_path, APPEND.replace("TABLE", "wider")
+    )
+    workspace.write(
+        "contracts/all.contract",
+        CONTRACTS.replace(
+            "id    int64   @required\n  name", "id    int32   @required\n  name"
+        ),
+    )
+    ids = [range(n * 10, n * 10 + 10) for n in range(3)] + [
+        range(5_000_000_000, 5_000_000_003)
+    ]
     for batch in ids:
-        space.write("in/rows.csv", "id,name\n" + "".join(f"{n},name {n}\n" for n in batch))
+        workspace.write(
+            "in/rows.csv", "id,name\n" + "".join(f"{n},name {n}\n" for n in batch)
+        )
         if batch is ids[-1]:
-            space.write("contracts/all.contract", CONTRACTS)
-            assert "runi table widen" in space.run("run", "load", exit=1)
-            space.run("table", "widen", "s3://bucket/wider", "Row", "--yes")
-        space.run("run", "load")
-    table = DeltaTable("s3://bucket/wider", storage_options=space.bucket.reader)
-    read = lambda **filters: sorted(row["id"] for row in table.to_pyarrow_table(engine="datafusion", **filters).to_pylist())
+            workspace.write("contracts/all.contract", CONTRACTS)
+            assert "runi table widen" in workspace.run("run", "load", exit=1)
+            workspace.run("table", "widen", "s3://bucket/wider", "Row", "--yes")
+        workspace.run("run", "load")
+    table = DeltaTable("s3://bucket/wider", storage_options=workspace.bucket.reader)
+    read = lambda **filters: sorted(
+        row["id"]
+        for row in table.to_pyarrow_table(engine="datafusion", **filters).to_pylist()
+    )
     assert read() == [n for batch in ids for n in batch]
     assert read(filters=[("id", ">=", 25), ("name", "<", "name 28")]) == [25, 26, 27]
     files = table.get_add_actions(flatten=True)
-    found = sorted(zip(files["min.id"].to_pylist(), files["max.id"].to_pylist(), files["null_count.name"].to_pylist()))
+    found = sorted(
+        zip(
+            files["min.id"].to_pylist(),
+            files["max.id"].to_pylist(),
+            files["null_count.name"].to_pylist(),
+        )
+    )
     assert found == [(batch[0], batch[-1], 0) for batch in ids], found
 
 
@@ -329,17 +529,35 @@ class TokenService(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self):
         form = self.rfile.read(int(self.headers.get("Content-Length") or 0)).decode()
-        fields = urllib.parse.parse_qs(urllib.parse.urlparse(self.path).query + "&" + form)
+        fields = urllib.parse.parse_qs(
+            urllib.parse.urlparse(self.path).query + "&" + form
+        )
         [token], [role] = fields["WebIdentityToken"], fields["RoleArn"]
         login = json.loads(self.login.read_text())
         context = ssl.create_default_context(cadata=login["authority"])
         issuer = f"https://{login['addresses'][0]}"
-        with urllib.request.urlopen(f"{issuer}/.well-known/openid-configuration", context=context) as answer:
+        with urllib.request.urlopen(
+            f"{issuer}/.well-known/openid-configuration", context=context
+        ) as answer:
             provider = json.load(answer)
-        key = jwt.PyJWKClient(provider["jwks_uri"], ssl_context=context).get_signing_key_from_jwt(token)
-        claims = jwt.decode(token, key, algorithms=["ES256"], audience="runi", issuer=provider["issuer"], options={"require": ["exp", "sub"]})
+        key = jwt.PyJWKClient(
+            provider["jwks_uri"], ssl_context=context
+        ).get_signing_key_from_jwt(token)
+        claims = jwt.decode(
+            token,
+            key,
+            algorithms=["ES256"],
+            audience="runi",
+            issuer=provider["issuer"],
+            options={"require": ["exp", "sub"]},
+        )
         self.claims.append((role, claims))
-        given = {"AccessKeyId": "a", "SecretAccessKey": "b", "SessionToken": "c", "Expiration": "2099-01-01T00:00:00Z"}
+        given = {
+            "AccessKeyId": "a",
+            "SecretAccessKey": "b",
+            "SessionToken": "c",
+            "Expiration": "2099-01-01T00:00:00Z",
+        }
         given = "".join(f"<{name}>{value}</{name}>" for name, value in given.items())
         kind = "AssumeRoleWithWebIdentity"
         text = f"<{kind}Response><{kind}Result><Credentials>{given}</Credentials></{kind}Result></{kind}Response>".encode()
@@ -352,74 +570,84 @@ class TokenService(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def clusters(args, root, bucket):
+def test_cluster_credentials(runi, bucket, tmp_path):
     """In a cluster, a run logs in with a secret of its herd, or with a token that says which scenario it is."""
     if os.geteuid() != 0:
-        return "SKIPPED, because it needs root"
-    root = Path(root)
-    space = Workspace(args, root / "space", FILES.split("\nScenario: Down")[0].replace("Scenario:", "@herd(stores)\nScenario:"))
-    space.settings = {"HOME": str(root), "XDG_STATE_HOME": str(root / "state"), "XDG_CONFIG_HOME": str(root / "config")}
-    space.write("in/rows.csv", "id,name\n1,Ann\n")
+        pytest.skip("only root can mount a private trust store")
+    workspace = BucketWorkspace(
+        runi,
+        bucket,
+        tmp_path / "workspace",
+        FILES.split("\nScenario: Down")[0].replace(
+            "Scenario:", "@herd(stores)\nScenario:"
+        ),
+    )
+    workspace.env = {
+        "HOME": str(tmp_path),
+        "XDG_STATE_HOME": str(tmp_path / "state"),
+        "XDG_CONFIG_HOME": str(tmp_path / "config"),
+    }
+    workspace.write("in/rows.csv", "id,name\n1,Ann\n")
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), TokenService)
     context, authority = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), trustme.CA()
     authority.issue_cert("localhost").configure_cert(context)
     server.socket = context.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     # Only the machine of the cluster trusts the certificate, in a file system of its own.
-    shutil.copytree("/etc/ssl", root / "ssl", symlinks=True)
-    known = root / "ssl/certs/ca-certificates.crt"
+    shutil.copytree("/etc/ssl", tmp_path / "ssl", symlinks=True)
+    known = tmp_path / "ssl/certs/ca-certificates.crt"
     known.write_text(known.read_text() + authority.cert_pem.bytes().decode())
-    (root / "home").mkdir()
-    up = f"mount --bind {root}/ssl /etc/ssl && exec {args.runi} up --listen 127.0.0.1:0 --state {root}/home --data {space.root}"
-    machine = subprocess.Popen(["unshare", "--mount", "sh", "-c", up], cwd=root, env=os.environ | space.settings, stderr=subprocess.PIPE, text=True)
+    (tmp_path / "home").mkdir()
+    up = f"mount --bind {tmp_path}/ssl /etc/ssl && exec {runi} up --listen 127.0.0.1:0 --state {tmp_path}/home --data {workspace.root}"
+    machine = subprocess.Popen(
+        ["unshare", "--mount", "sh", "-c", up],
+        cwd=tmp_path,
+        env=os.environ | workspace.env,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     try:
         while "Ready" not in (line := machine.stderr.readline()):
             assert line, "`runi up` has ended"
         threading.Thread(target=machine.stderr.read, daemon=True).start()
-        [TokenService.login] = (root / "state").rglob("local.json")
-        hosts = [f"localhost:{args.endpoint.rsplit(':', 1)[1]}", f"localhost:{server.server_port}"]
-        space.write("herds/stores.herd", f'name = "stores"\n[isolation]\nnetwork = {json.dumps(hosts)}\n')
+        [TokenService.login] = (tmp_path / "state").rglob("local.json")
+        hosts = [
+            f"localhost:{bucket.endpoint.rsplit(':', 1)[1]}",
+            f"localhost:{server.server_port}",
+        ]
+        workspace.write(
+            "herds/stores.herd",
+            f'name = "stores"\n[isolation]\nnetwork = {json.dumps(hosts)}\n',
+        )
         common = f'[workspace]\nname = "stores"\n[env.dev.stores]\nAWS_ENDPOINT_URL = "http://{hosts[0]}"\nAWS_ALLOW_HTTP = true\n'
-        static = 'AWS_ACCESS_KEY_ID = "a"\nAWS_SECRET_ACCESS_KEY = "secret://stores/key"\n'
+        static = (
+            'AWS_ACCESS_KEY_ID = "a"\nAWS_SECRET_ACCESS_KEY = "secret://stores/key"\n'
+        )
         role = "arn:aws:iam::123456789012:role/runi"
-        space.write("Runi.toml", common + static)
-        assert "runi secret set stores/key" in space.run("apply", "--wait", exit=1)
-        subprocess.run([args.runi, "secret", "set", "stores/key"], input="b", text=True, check=True, env=os.environ | space.settings)
-        space.run("trigger", "--wait")
+        workspace.write("Runi.toml", common + static)
+        assert "runi secret set stores/key" in workspace.run("apply", "--wait", exit=1)
+        subprocess.run(
+            [runi, "secret", "set", "stores/key"],
+            input="b",
+            text=True,
+            check=True,
+            env=os.environ | workspace.env,
+        )
+        workspace.run("trigger", "--wait")
         bucket.client.delete_object(Bucket="bucket", Key="data/rows.csv")
-        space.write("Runi.toml", common + f'AWS_ROLE_ARN = "{role}"\nAWS_ENDPOINT_URL_STS = "https://{hosts[1]}"\n')
-        space.run("apply", "--wait")
+        workspace.write(
+            "Runi.toml",
+            common
+            + f'AWS_ROLE_ARN = "{role}"\nAWS_ENDPOINT_URL_STS = "https://{hosts[1]}"\n',
+        )
+        workspace.run("apply", "--wait")
         assert bucket.get("data/rows.csv") == b"id,name\n1,Ann\n"
         subject = "herd:stores:workspace:stores:environment:dev:scenario:up"
         # The run logs in once, and not for each request.
-        assert [(given, claims["sub"]) for given, claims in TokenService.claims] == [(role, subject)], TokenService.claims
+        assert [(given, claims["sub"]) for given, claims in TokenService.claims] == [
+            (role, subject)
+        ], TokenService.claims
     finally:
         machine.terminate()
         machine.wait()
         server.shutdown()
-
-
-TESTS = {
-    "S3": [files, formats, names, partitions, killed_partitions, encryption, clusters, every_mode, wider_types, writers, kills],
-    "Google": [files, formats, names, every_mode],
-    "Azure": [files, formats, names, every_mode, writers],
-}
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runi", required=True)
-    parser.add_argument("--store", required=True, choices=TESTS)
-    parser.add_argument("--endpoint", required=True)
-    parser.add_argument("test", nargs="*", help="only these tests")
-    args = parser.parse_args()
-    args.bucket = getattr(buckets, args.store)(args.endpoint)
-    for test in TESTS[args.store]:
-        if not args.test or test.__name__ in args.test:
-            with tempfile.TemporaryDirectory() as root:
-                more = test(args, root, args.bucket)
-            print(f"{args.store}: {test.__name__}: ok" + (f", {more}" if more else ""), flush=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,28 +1,22 @@
-"""Replays hours of events as a stream, and kills Runi again and again. Called by `.ci/streams`.
+"""Sliding windows over duplicate, invalid and late events, while Runi is being killed.
 
-The events have duplicates, invalid values and late rows, and get a new column halfway. In the end, Delta tables on the disk and in S3,
-a table of PostgreSQL and a directory of Parquet files must each be equal to one query of DuckDB over all events that were not late. A second
-stream has `late=update`. Its tables must be right up to the watermark, and then again when all windows are final.
+Every sink must equal one DuckDB query over the events that were not late. With
+`late=update`, that must hold up to the watermark, and again once all windows are final.
 """
 
-import argparse
-import csv
-import io
 import json
-import os
 import random
-import select
 import shutil
-import subprocess
-import tempfile
 import time
 from datetime import datetime, timedelta
-from pathlib import Path
 
 import duckdb
+import pytest
 
-from buckets import S3
-from workspace import delta
+from support.workspace import (
+    delta,
+    sql,
+)
 
 CONTRACT = """Contract: Click
   @version(1.0.0)
@@ -103,107 +97,128 @@ def hour(number, draw):
     events = []
     for at in range(EVENTS):
         is_late = number > 2 and draw.random() < 0.04
-        delay = draw.choice([2400, 2400, 3000, 9000]) if is_late else draw.uniform(0, 59)
-        moment = datetime(2020, 3, 1) + timedelta(seconds=round(number * 3600 + at * 3600 / EVENTS - delay))
-        event = {"id": (number * EVENTS + at + 1) * (-1 if is_late else 1), "page": draw.choice("abc"), "visitor": draw.randrange(50)}
-        event |= {"at": moment.isoformat(), "amount": draw.randrange(-10, 1000)} | ({"device": "phone"} if number >= FILES // 2 else {})
+        delay = (
+            draw.choice([2400, 2400, 3000, 9000]) if is_late else draw.uniform(0, 59)
+        )
+        moment = datetime(2020, 3, 1) + timedelta(
+            seconds=round(number * 3600 + at * 3600 / EVENTS - delay)
+        )
+        event = {
+            "id": (number * EVENTS + at + 1) * (-1 if is_late else 1),
+            "page": draw.choice("abc"),
+            "visitor": draw.randrange(50),
+        }
+        event |= {"at": moment.isoformat(), "amount": draw.randrange(-10, 1000)} | (
+            {"device": "phone"} if number >= FILES // 2 else {}
+        )
         events += [event] * (2 if not is_late and draw.random() < 0.02 else 1)
     return events
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runi", required=True)
-    parser.add_argument("--url", required=True)
-    parser.add_argument("--endpoint", required=True)
-    parser.add_argument("--seed", type=int, default=1)
-    args = parser.parse_args()
-    bucket = S3(args.endpoint)
-    os.environ.update(bucket.settings)
-    draw, events = random.Random(args.seed), []
-    with tempfile.TemporaryDirectory() as directory:
-        root = Path(directory)
-        for name in ["contracts", "features", "inbox"]:
-            (root / name).mkdir()
-        settings = f'[workspace]\nname = "streams"\nedition = "2026"\n\n[env.dev.connections.shop]\nurl = "{args.url}"\npassword = "secret://shop/password"\n'
-        (root / "Runi.toml").write_text(settings + '\n[env.dev.secrets]\n"secret://shop/password" = { env = "PGPASSWORD" }\n')
-        (root / "contracts/click.contract").write_text(CONTRACT)
-        (root / "contracts/count.contract").write_text(COUNT)
-        (root / "contracts/even.contract").write_text(EVEN)
-        (root / "features/clicks.dsl").write_text(FEATURE)
-
-        def arrive(number):
-            new = hour(number, draw)
-            events.extend(new)
-            (root / "inbox/.new").write_text("".join(json.dumps(event) + "\n" for event in new))
-            (root / "inbox/.new").rename(root / f"inbox/{number:02}.jsonl")
-
-        for number in range(0, FILES, 3):
-            if number == FILES // 2:
-                (root / "contracts/click.contract").write_text(CONTRACT + "  device  string\n")
-            arrive(number)
-            stream = subprocess.Popen([args.runi, "run", "--follow", "--format", "json"], cwd=root, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-            ready, _, _ = select.select([stream.stdout], [], [], 120)
-            line = stream.stdout.readline() if ready else b""
-            arrive(number + 1)
-            arrive(number + 2)
-            # The next batch takes about as long as this one.
-            time.sleep(draw.uniform(0.3, 1.2) * json.loads(line)["duration_ms"] / 1000 + 0.1 if line else 0)
-            has_ended = stream.poll() is not None
-            stream.kill()
-            said = stream.communicate()[1].decode()
-            assert line and not has_ended, said
-            if draw.random() < 0.5:
-                shutil.rmtree(root / ".runi")
-
-        def run(*arguments):
-            return subprocess.run([args.runi, "run", "--wait", *arguments], cwd=root, check=True, stdout=subprocess.PIPE).stdout
-
-        def late_in(quarantine):
-            return [json.loads(row["record"])["id"] for row in delta(root / quarantine).to_pylist() if row["rules"] == ["late"]]
-
-        def table(path, settings=None):
-            return (row.values() for row in delta(path, settings).to_pylist())
-
-        def database(name):
-            copied = subprocess.run(["psql", "-c", f"copy {name} to stdout csv"], check=True, capture_output=True, text=True).stdout
-            return csv.reader(io.StringIO(copied))
-
-        def compare(found, query, **values):
-            def texts(rows):
-                return sorted(tuple(map(str, row)) for row in rows)
-
-            expected = texts(duckdb.execute(query, {"files": f"{root}/inbox/*.jsonl"} | values).fetchall())
-            for place, rows in found.items():
-                rows = texts(rows)
-                assert rows == expected and rows, (place, len(rows), len(expected), sorted(set(rows) ^ set(expected))[:5])
-            print(f"ok: {len(events)} events, {len(values['late'])} late, {FILES // 3} kills, {len(expected)} rows in each of {', '.join(found)}")
-
-        def compare_updated(watermark):
-            found = {"Delta": table(root / "out/even"), "PostgreSQL": database("even"), "PostgreSQL with a key": database("keyed")}
-            compare(found, UPDATED, late=late_in("out/refused"), watermark=watermark)
-
-        compare_updated(json.loads(run("update", "--format", "json"))["runs"][-1]["stream"]["watermark_ms"])
-        run("--close")
-        compare_updated(2**62)
-
-        for quarantine in ["out/invalid", "out/refused"]:
-            late = late_in(quarantine)
-            assert late and max(late) < 0, late
-            places = [(row["file"], row["row"]) for row in delta(root / quarantine).to_pylist()]
-            valid = {event["id"] for event in events if event["amount"] >= 0} - set(late)
-            assert len(set(places)) == len(places) == len(events) - len(valid), (len(set(places)), len(places), len(events) - len(valid))
-        # Only the events with the longest delay are beyond the lateness.
-        assert len(late_in("out/refused")) < len(late_in("out/invalid"))
-
-        found = {
-            "Delta": table(root / "out/merged"),
-            "S3": table("s3://bucket/counts", bucket.reader),
-            "Parquet": duckdb.read_parquet(f"{root}/out/files/*.parquet").fetchall(),
-            "PostgreSQL": database("counts"),
+@pytest.fixture
+def workspace(pg_workspace, s3):
+    pg_workspace.env |= s3.settings
+    pg_workspace.write_all(
+        {
+            "contracts/click.contract": CONTRACT,
+            "contracts/count.contract": COUNT,
+            "contracts/even.contract": EVEN,
+            "features/clicks.dsl": FEATURE,
         }
-        compare(found, EXPECTED, late=late_in("out/invalid"))
+    )
+    return pg_workspace
 
 
-if __name__ == "__main__":
-    main()
+def stream_with_kills(workspace, draw):
+    """Delivers all events to a stream that is killed repeatedly, and returns them."""
+    root, events = workspace.root, []
+
+    def arrive(number):
+        new = hour(number, draw)
+        events.extend(new)
+        workspace.write(
+            "inbox/.new", "".join(json.dumps(event) + "\n" for event in new)
+        )
+        (root / "inbox/.new").rename(root / f"inbox/{number:02}.jsonl")
+
+    for number in range(0, FILES, 3):
+        if number == FILES // 2:
+            workspace.write("contracts/click.contract", CONTRACT + "  device  string\n")
+        arrive(number)
+        stream = workspace.start("run", "--follow", "--format", "json")
+        batch = stream.stdout.readline()
+        assert batch, stream.stderr.read()
+
+        arrive(number + 1)
+        arrive(number + 2)
+        # The next batch takes about as long as this one.
+        time.sleep(
+            draw.uniform(0.3, 1.2) * json.loads(batch)["duration_ms"] / 1000 + 0.1
+        )
+        stream.kill()
+        workspace.finish(stream, exit=-9)
+        if draw.random() < 0.5:
+            shutil.rmtree(root / ".runi")
+
+    return events
+
+
+def late_ids(quarantine):
+    rows = delta(quarantine).to_pylist()
+    return [json.loads(row["record"])["id"] for row in rows if row["rules"] == ["late"]]
+
+
+def texts(rows):
+    return sorted("|".join(map(str, row)) for row in rows)
+
+
+def delta_rows(path, storage_options=None):
+    return texts(row.values() for row in delta(path, storage_options).to_pylist())
+
+
+def postgres_rows(table):
+    return sorted(sql(f"table {table}").splitlines())
+
+
+def expected_rows(root, query, **parameters):
+    rows = duckdb.execute(
+        query, {"files": f"{root}/inbox/*.jsonl"} | parameters
+    ).fetchall()
+    assert rows
+    return texts(rows)
+
+
+def assert_updated_windows(root, watermark):
+    expected = expected_rows(
+        root, UPDATED, late=late_ids(root / "out/refused"), watermark=watermark
+    )
+    assert delta_rows(root / "out/even") == expected
+    assert postgres_rows("even") == expected
+    assert postgres_rows("keyed") == expected
+
+
+def test_windows_are_exactly_once(workspace, s3, seed):
+    root = workspace.root
+    events = stream_with_kills(workspace, random.Random(seed))
+
+    report = json.loads(workspace.stdout("run", "--wait", "update", "--format", "json"))
+    assert_updated_windows(root, report["runs"][-1]["stream"]["watermark_ms"])
+    workspace.run("run", "--wait", "--close")
+    assert_updated_windows(root, 2**62)
+
+    for quarantine in [root / "out/invalid", root / "out/refused"]:
+        late = late_ids(quarantine)
+        assert late and max(late) < 0
+        origins = [(row["file"], row["row"]) for row in delta(quarantine).to_pylist()]
+        valid = {event["id"] for event in events if event["amount"] >= 0} - set(late)
+        assert len(set(origins)) == len(origins) == len(events) - len(valid)
+    # Only the events with the longest delay exceed the allowed lateness.
+    assert len(late_ids(root / "out/refused")) < len(late_ids(root / "out/invalid"))
+
+    expected = expected_rows(root, EXPECTED, late=late_ids(root / "out/invalid"))
+    assert delta_rows(root / "out/merged") == expected
+    assert delta_rows("s3://bucket/counts", s3.reader) == expected
+    assert (
+        texts(duckdb.read_parquet(f"{root}/out/files/*.parquet").fetchall()) == expected
+    )
+    assert postgres_rows("counts") == expected

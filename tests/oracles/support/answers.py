@@ -3,12 +3,14 @@
 import json
 import math
 import re
-from dataclasses import dataclass
 from collections import Counter
+from dataclasses import dataclass
 from datetime import datetime, timezone
 from decimal import Decimal
 
-TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(\.\d+)?(Z|[+-]\d\d(?::?\d\d)?)?")
+TIMESTAMP = re.compile(
+    r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(\.\d+)?(Z|[+-]\d\d(?::?\d\d)?)?"
+)
 TIME = re.compile(r"(\d\d:\d\d:\d\d)(\.\d+)?")
 
 
@@ -24,7 +26,11 @@ Answer = list[list] | Failure
 
 def from_json(line: str) -> list:
     """The values of a JSON object, without their names. Numbers stay exact."""
-    return json.loads(line, parse_float=Decimal, object_pairs_hook=lambda pairs: [value for _, value in pairs])
+    return json.loads(
+        line,
+        parse_float=Decimal,
+        object_pairs_hook=lambda pairs: [value for _, value in pairs],
+    )
 
 
 def same(left: Answer, right: Answer, ordered: bool = False) -> bool:
@@ -39,7 +45,9 @@ def same(left: Answer, right: Answer, ordered: bool = False) -> bool:
     texts = Counter(map(plain, right)) & Counter(map(plain, left))
     left, rest = without(left, texts), without(right, texts)
     for row in left:
-        index = next((index for index, other in enumerate(rest) if same_value(row, other)), None)
+        index = next(
+            (index for index, other in enumerate(rest) if same_value(row, other)), None
+        )
         if index is None:
             return False
         rest.pop(index)
@@ -69,10 +77,16 @@ def without(rows: list, texts: Counter) -> list:
 
 def same_value(left, right) -> bool:
     if isinstance(left, list) and isinstance(right, list):
-        return len(left) == len(right) and all(same_value(a, b) for a, b in zip(left, right))
+        return len(left) == len(right) and all(
+            same_value(a, b) for a, b in zip(left, right)
+        )
     if is_number(left) and is_number(right):
         both_nan = left != left and right != right
-        return left == right or both_nan or (may_be_float(left, right) and math.isclose(left, right, rel_tol=1e-12))
+        return (
+            left == right
+            or both_nan
+            or (may_be_float(left, right) and math.isclose(left, right, rel_tol=1e-12))
+        )
     if isinstance(left, str) and isinstance(right, str):
         return left == right or instant(left) == instant(right)
     return type(left) is type(right) and left == right
@@ -84,7 +98,11 @@ def is_number(value) -> bool:
 
 def may_be_float(*values) -> bool:
     """A float has at most 17 digits. The last ones depend on the order of additions, so numbers with fewer than 14 must be equal."""
-    digits = [len(Decimal(value).normalize().as_tuple().digits) for value in values if math.isfinite(value)]
+    digits = [
+        len(Decimal(value).normalize().as_tuple().digits)
+        for value in values
+        if math.isfinite(value)
+    ]
     return len(digits) == len(values) and max(digits) >= 14 and min(digits) <= 17
 
 
@@ -94,7 +112,11 @@ def instant(text: str) -> str:
     if match := TIMESTAMP.fullmatch(text):
         moment, fraction, zone = match.groups()
         if zone and not re.fullmatch(r"Z|[+-]00(:?00)?", zone):
-            moment = datetime.fromisoformat(moment + zone).astimezone(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S")
+            moment = (
+                datetime.fromisoformat(moment + zone)
+                .astimezone(timezone.utc)
+                .strftime("%Y-%m-%dT%H:%M:%S")
+            )
         return moment + without_zeros(fraction) + ("Z" if zone else "")
     if match := TIME.fullmatch(text):
         return match[1] + without_zeros(match[2])
@@ -115,7 +137,11 @@ def to_text(answer: Answer) -> str:
 def value_text(value) -> str:
     if isinstance(value, list):
         return "[" + ", ".join(value_text(item) for item in value) + "]"
-    return format(value, "f") if isinstance(value, Decimal) else json.dumps(value, ensure_ascii=False)
+    return (
+        format(value, "f")
+        if isinstance(value, Decimal)
+        else json.dumps(value, ensure_ascii=False)
+    )
 
 
 def from_text(text: str) -> Answer:

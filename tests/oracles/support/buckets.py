@@ -1,11 +1,10 @@
-"""A bucket in each kind of object store, through the library of its vendor."""
+"""A bucket in each kind of object store, accessed with the vendor's SDK."""
 
 import base64
 import json
 import urllib.parse
 
 import boto3
-from azure.storage.blob import BlobServiceClient
 
 from support.proxies import Proxy, Request
 
@@ -17,15 +16,32 @@ class S3:
     address = "s3://bucket"
 
     def __init__(self, endpoint):
-        self.settings = {"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b", "AWS_ALLOW_HTTP": "true",
-                         "AWS_TIMEOUT": TIMEOUT}
+        self.endpoint = endpoint
+        self.settings = {
+            "AWS_ENDPOINT_URL": endpoint,
+            "AWS_ACCESS_KEY_ID": "a",
+            "AWS_SECRET_ACCESS_KEY": "b",
+            "AWS_ALLOW_HTTP": "true",
+            "AWS_TIMEOUT": TIMEOUT,
+        }
         # Runi has a default for the region, but `deltalake` would look for it.
         self.reader = self.settings | {"AWS_REGION": "us-east-1"}
-        self.client = boto3.client("s3", endpoint_url=endpoint, region_name="us-east-1", aws_access_key_id="a", aws_secret_access_key="b")
+        self.client = boto3.client(
+            "s3",
+            endpoint_url=endpoint,
+            region_name="us-east-1",
+            aws_access_key_id="a",
+            aws_secret_access_key="b",
+        )
         self.client.create_bucket(Bucket="bucket")
 
     def keys(self, prefix):
-        return [found["Key"] for found in self.client.list_objects_v2(Bucket="bucket", Prefix=prefix).get("Contents", [])]
+        return [
+            found["Key"]
+            for found in self.client.list_objects_v2(
+                Bucket="bucket", Prefix=prefix
+            ).get("Contents", [])
+        ]
 
     def get(self, key):
         return self.client.get_object(Bucket="bucket", Key=key)["Body"].read()
@@ -44,15 +60,27 @@ class Google(S3):
         server = urllib.parse.urlparse(endpoint)
         proxy = Proxy(Request, (server.hostname, server.port))
         proxy.rule = self.translate
-        account = {"gcs_base_url": f"http://127.0.0.1:{proxy.port}", "disable_oauth": True, "client_email": "", "private_key": "", "private_key_id": ""}
-        self.reader = self.settings = {"GOOGLE_SERVICE_ACCOUNT_KEY": json.dumps(account), "GOOGLE_ALLOW_HTTP": "true", "GOOGLE_TIMEOUT": TIMEOUT}
+        account = {
+            "gcs_base_url": f"http://127.0.0.1:{proxy.port}",
+            "disable_oauth": True,
+            "client_email": "",
+            "private_key": "",
+            "private_key_id": "",
+        }
+        self.reader = self.settings = {
+            "GOOGLE_SERVICE_ACCOUNT_KEY": json.dumps(account),
+            "GOOGLE_ALLOW_HTTP": "true",
+            "GOOGLE_TIMEOUT": TIMEOUT,
+        }
 
     @staticmethod
     def translate(request):
         headers = request.headers
         # The server does not check the signature, but it needs one.
         del headers["Authorization"]
-        headers["Authorization"] = "AWS4-HMAC-SHA256 Credential=a/20260101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0"
+        headers["Authorization"] = (
+            "AWS4-HMAC-SHA256 Credential=a/20260101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0"
+        )
         if source := headers["x-goog-copy-source"]:
             headers["x-amz-copy-source"] = source
         if generation := headers["x-goog-if-generation-match"]:
@@ -64,11 +92,21 @@ class Azure:
     address = "az://bucket"
 
     def __init__(self, endpoint):
+        # Only the `stores` area installs the SDK.
+        from azure.storage.blob import BlobServiceClient
+
         url, key = f"{endpoint}/tests", base64.b64encode(b"secret").decode()
-        self.settings = {"AZURE_STORAGE_ENDPOINT": url, "AZURE_STORAGE_ACCOUNT_NAME": "tests", "AZURE_STORAGE_ACCOUNT_KEY": key,
-                         "AZURE_ALLOW_HTTP": "true", "AZURE_TIMEOUT": TIMEOUT}
+        self.settings = {
+            "AZURE_STORAGE_ENDPOINT": url,
+            "AZURE_STORAGE_ACCOUNT_NAME": "tests",
+            "AZURE_STORAGE_ACCOUNT_KEY": key,
+            "AZURE_ALLOW_HTTP": "true",
+            "AZURE_TIMEOUT": TIMEOUT,
+        }
         self.reader = self.settings
-        self.client = BlobServiceClient(url, {"account_name": "tests", "account_key": key}).create_container("bucket")
+        self.client = BlobServiceClient(
+            url, {"account_name": "tests", "account_key": key}
+        ).create_container("bucket")
 
     def keys(self, prefix):
         return list(self.client.list_blob_names(name_starts_with=prefix))

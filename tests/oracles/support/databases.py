@@ -1,4 +1,4 @@
-"""Workspaces with a database of MySQL, SQLite or DuckDB, which its own client reads and writes. `sql_databases.py` has the tests."""
+"""Workspaces with MySQL, SQLite and DuckDB databases, and their native clients."""
 
 import os
 import sqlite3
@@ -6,7 +6,7 @@ import subprocess
 import uuid
 from contextlib import closing
 
-from workspace import Workspace, manifest
+from support.workspace import Workspace, manifest
 
 SYSTEMS = ("mysql", "sqlite", "duckdb")
 
@@ -20,12 +20,14 @@ class Databases(Workspace):
         "DUCKDB": 'type=duckdb, path="shop.duckdb"',
     }
 
-    def __init__(self, args, root, files):
-        self.port, self.name = args.port, f"shop_{uuid.uuid4().hex}"
-        self.url = f"mysql://tests@localhost:{args.port}/{self.name}"
+    def __init__(self, runi, root, port):
+        self.port, self.name = port, f"shop_{uuid.uuid4().hex}"
+        self.url = f"mysql://tests@localhost:{port}/{self.name}"
         # The time zone of the machine must not count.
         settings = {"SHOP_PASSWORD": "secret", "TZ": "Asia/Tokyo"}
-        super().__init__(args.runi, root, {"Runi.toml": manifest("databases", self.url)} | files, settings)
+        super().__init__(
+            runi, root, {"Runi.toml": manifest("databases", self.url)}, settings
+        )
         self.client(self.mariadb(), f"create database {self.name}")
 
     def write(self, name, text):
@@ -35,23 +37,61 @@ class Databases(Workspace):
 
     def mariadb(self):
         login = ["--host=127.0.0.1", f"--port={self.port}", "--user=tests"]
-        return ["mariadb", "--no-defaults", *login, "--batch", "--raw", "--skip-column-names", "--default-character-set=utf8mb4"]
+        return [
+            "mariadb",
+            "--no-defaults",
+            *login,
+            "--batch",
+            "--raw",
+            "--skip-column-names",
+            "--default-character-set=utf8mb4",
+        ]
 
     def client(self, command, statements):
         env = os.environ | {"MYSQL_PWD": "secret", "TZ": "UTC"}
-        done = subprocess.run(command, input=statements + ";\n", capture_output=True, text=True, cwd=self.root, env=env)
+        done = subprocess.run(
+            command,
+            input=statements + ";\n",
+            capture_output=True,
+            text=True,
+            cwd=self.root,
+            env=env,
+        )
         assert done.returncode == 0, done.stderr
         return done.stdout.replace("\t", "|").splitlines()
 
     def sql(self, system, statements):
         """The rows of all statements, with `|` between their cells."""
         if system == "mysql":
-            return self.client([*self.mariadb(), self.name], f"set sql_mode = ''; {statements}")
+            return self.client(
+                [*self.mariadb(), self.name], f"set sql_mode = ''; {statements}"
+            )
         if system == "duckdb":
-            return self.client(["duckdb", "-batch", "-bail", "-init", os.devnull, "-list", "-noheader", "shop.duckdb"], statements)
-        with closing(sqlite3.connect(self.root / "shop.db", isolation_level=None)) as connection:
-            rows = [row for statement in statements.split("; ") for row in connection.execute(statement)]
-        return ["|".join("NULL" if cell is None else str(cell) for cell in row) for row in rows]
+            return self.client(
+                [
+                    "duckdb",
+                    "-batch",
+                    "-bail",
+                    "-init",
+                    os.devnull,
+                    "-list",
+                    "-noheader",
+                    "shop.duckdb",
+                ],
+                statements,
+            )
+        with closing(
+            sqlite3.connect(self.root / "shop.db", isolation_level=None)
+        ) as connection:
+            rows = [
+                row
+                for statement in statements.split("; ")
+                for row in connection.execute(statement)
+            ]
+        return [
+            "|".join("NULL" if cell is None else str(cell) for cell in row)
+            for row in rows
+        ]
 
     def expect(self, query, rows, systems=SYSTEMS):
         for system in systems:
@@ -59,22 +99,36 @@ class Databases(Workspace):
             assert found == rows, f"{system}: {query}: {found}, expected {rows}"
 
     def fails(self, part, *args, exit=1, **settings):
-        said = self.run(*args, exit=exit, **settings)
-        assert part in said, said
-        return said
+        output = self.run(*args, exit=exit, **settings)
+        assert part in output, output
+        return output
 
     def leftovers(self):
         """Staged rows and claims."""
-        return [path for path in [*self.root.glob(".runi/tmp/**/*"), *self.root.glob(".shop*")] if path.is_file()]
+        return [
+            path
+            for path in [*self.root.glob(".runi/tmp/**/*"), *self.root.glob(".shop*")]
+            if path.is_file()
+        ]
 
 
 def contract(name, fields, *tags):
-    return f"Contract: {name}\n" + "".join(f"  {line}\n" for line in ["@version(1.0.0)", "@owner(tests)", *tags, *fields.split("; ")]) + "\n"
+    return (
+        f"Contract: {name}\n"
+        + "".join(
+            f"  {line}\n"
+            for line in ["@version(1.0.0)", "@owner(tests)", *tags, *fields.split("; ")]
+        )
+        + "\n"
+    )
 
 
 def sinks(table, arguments, systems=SYSTEMS):
     """A sink for the same table in each system."""
-    return "".join(f"  @sink({system.upper()}, table={table}, name={table}_{system}, {arguments})\n" for system in systems)
+    return "".join(
+        f"  @sink({system.upper()}, table={table}, name={table}_{system}, {arguments})\n"
+        for system in systems
+    )
 
 
 def scenario(name, source, rest):

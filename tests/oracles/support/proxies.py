@@ -1,4 +1,7 @@
-"""Proxies that stand between Runi and a server. A test gives them a rule that disturbs a chosen request, so no fault depends on timing."""
+"""Fault-injecting proxies between Runi and a server.
+
+A rule selects the request to disturb, so no fault depends on timing.
+"""
 
 import contextlib
 import http.client
@@ -9,7 +12,7 @@ import socketserver
 import threading
 import urllib.parse
 
-from workspace import Workspace, manifest
+from support.workspace import Workspace, manifest
 
 
 class Cut(Exception):
@@ -44,23 +47,41 @@ class Request(http.server.BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def forward(self):
-        with contextlib.closing(http.client.HTTPConnection(*self.server.target)) as server:
+        with contextlib.closing(
+            http.client.HTTPConnection(*self.server.target)
+        ) as server:
             server.request(self.command, self.path, self.body, dict(self.headers))
             answer = server.getresponse()
-            return answer.status, {name.lower(): value for name, value in answer.getheaders()}, answer.read()
+            return (
+                answer.status,
+                {name.lower(): value for name, value in answer.getheaders()},
+                answer.read(),
+            )
 
     def refuse(self, status, code, message):
         """An error in the form of S3."""
         body = f'<?xml version="1.0" encoding="UTF-8"?>\n<Error><Code>{code}</Code><Message>{message}</Message></Error>'.encode()
-        return status, {"content-type": "application/xml", "content-length": str(len(body))}, body
+        return (
+            status,
+            {"content-type": "application/xml", "content-length": str(len(body))},
+            body,
+        )
 
     def is_commit(self):
         """Whether it adds a version to a Delta table."""
-        return self.command == "PUT" and "/_delta_log/" in self.path and self.path.endswith(".json")
+        return (
+            self.command == "PUT"
+            and "/_delta_log/" in self.path
+            and self.path.endswith(".json")
+        )
 
     def is_upload(self):
         """Whether it sends rows."""
-        return self.command == "PUT" and bool(self.body) and "/_delta_log/" not in self.path
+        return (
+            self.command == "PUT"
+            and bool(self.body)
+            and "/_delta_log/" not in self.path
+        )
 
     def answer(self):
         length = int(self.headers.get("Content-Length") or 0)
@@ -96,7 +117,9 @@ class Session(socketserver.BaseRequestHandler):
         with socket.create_connection(self.server.target) as server:
             for end in (server, self.request):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            answers = threading.Thread(target=self.relay, args=("<", server, self.request))
+            answers = threading.Thread(
+                target=self.relay, args=("<", server, self.request)
+            )
             answers.start()
             self.relay(">", self.request, server)
             answers.join()
@@ -109,11 +132,14 @@ class Session(socketserver.BaseRequestHandler):
                 waiting, at = waiting + data, 0
                 while len(waiting) >= at + letters + 4:
                     body = at + letters + 4
-                    end = at + letters + int.from_bytes(waiting[body - 4:body], "big")
+                    end = at + letters + int.from_bytes(waiting[body - 4 : body], "big")
                     if end > len(waiting):
                         break
                     if rule := self.server.rule:
-                        rule(direction + waiting[at:at + letters].decode(), waiting[body:end])
+                        rule(
+                            direction + waiting[at : at + letters].decode(),
+                            waiting[body:end],
+                        )
                     at, letters = end, 1
                 target.sendall(waiting[:at])
                 waiting = waiting[at:]
@@ -125,10 +151,20 @@ class Session(socketserver.BaseRequestHandler):
 class Proxied(Workspace):
     """A workspace that reaches S3 through the proxy `s3`, and the database `shop` through the proxy `postgres`."""
 
-    def __init__(self, args, root, name, files):
-        endpoint = urllib.parse.urlparse(args.endpoint)
+    def __init__(self, runi, bucket, root, name, files):
+        endpoint = urllib.parse.urlparse(bucket.endpoint)
         self.s3 = Proxy(Request, (endpoint.hostname, endpoint.port))
-        self.postgres = Proxy(Session, (os.environ["PGHOST"], int(os.environ["PGPORT"])))
+        self.postgres = Proxy(
+            Session, (os.environ["PGHOST"], int(os.environ["PGPORT"]))
+        )
         url = f"postgres://{os.environ['PGUSER']}@127.0.0.1:{self.postgres.port}/{os.environ['PGDATABASE']}?sslmode=disable"
-        settings = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.s3.port}", "SHOP_PASSWORD": os.environ["PGPASSWORD"]}
-        super().__init__(args.runi, root, {"Runi.toml": manifest(name, url)} | files, args.bucket.settings | settings)
+        settings = {
+            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.s3.port}",
+            "SHOP_PASSWORD": os.environ["PGPASSWORD"],
+        }
+        super().__init__(
+            runi,
+            root,
+            {"Runi.toml": manifest(name, url)} | files,
+            bucket.settings | settings,
+        )

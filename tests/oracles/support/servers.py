@@ -43,7 +43,9 @@ def serve(port, command, **options):
             deadline = time.monotonic() + STARTUP_TIMEOUT_SECONDS
             while not is_listening(port):
                 if server.poll() is not None or time.monotonic() > deadline:
-                    pytest.fail(f"{command} did not start\n{Path(log.name).read_text()}")
+                    pytest.fail(
+                        f"{command} did not start\n{Path(log.name).read_text()}"
+                    )
                 time.sleep(0.1)
             yield server
         finally:
@@ -57,7 +59,9 @@ def create_certificate(directory, **options):
         "-subj /CN=localhost -addext subjectAltName=DNS:localhost "
         "-addext basicConstraints=critical,CA:FALSE -keyout key.pem -out certificate.pem"
     )
-    subprocess.run([require("openssl"), *arguments.split()], cwd=directory, check=True, **options)
+    subprocess.run(
+        [require("openssl"), *arguments.split()], cwd=directory, check=True, **options
+    )
     return directory / "certificate.pem"
 
 
@@ -78,7 +82,8 @@ class Postgres:
         (directory / "password").write_text(self.password)
         (directory / "password").chmod(0o644)
         options = (
-            "--pgdata=template --username=tests --auth=scram-sha-256 --pwfile=password "
+            "--pgdata=template --username=tests --pwfile=password "
+            "--auth-host=scram-sha-256 --auth-local=trust "
             "--encoding=UTF8 --locale=C.UTF-8 --no-sync"
         )
         self._run("initdb", *options.split())
@@ -138,7 +143,13 @@ class Postgres:
             file.writelines(f"{name} = '{value}'\n" for name, value in settings.items())
 
     def _run(self, program, *args):
-        subprocess.run([require(program), *args], cwd=self.directory, stdout=subprocess.DEVNULL, check=True, **self._owner)
+        subprocess.run(
+            [require(program), *args],
+            cwd=self.directory,
+            stdout=subprocess.DEVNULL,
+            check=True,
+            **self._owner,
+        )
 
 
 @dataclass
@@ -159,7 +170,9 @@ def run_mariadb(directory):
         "--innodb-log-file-size=8M",
         "--innodb-flush-log-at-trx-commit=0",
     ]
-    subprocess.run([require("mariadb-install-db"), *storage, "--skip-test-db"], check=True)
+    subprocess.run(
+        [require("mariadb-install-db"), *storage, "--skip-test-db"], check=True
+    )
     (directory / "init.sql").write_text(
         "create user tests@localhost identified by 'secret';\n"
         "grant all on *.* to tests@localhost;\n"

@@ -1,16 +1,31 @@
 """Runs Runi in a temporary workspace, and reads its output with independent clients."""
 
+import contextlib
 import os
+import shutil
 import subprocess
+import tempfile
+import time
 from pathlib import Path
+from typing import ClassVar
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 COMMAND_TIMEOUT_SECONDS = 180
-PSQL = ["psql", "--no-psqlrc", "--tuples-only", "--no-align", "--quiet", "--set=ON_ERROR_STOP=1"]
+PSQL = [
+    "psql",
+    "--no-psqlrc",
+    "--tuples-only",
+    "--no-align",
+    "--quiet",
+    "--set=ON_ERROR_STOP=1",
+]
 
 
 class Workspace:
     """A directory in which Runi runs, with `env` added to its environment."""
+
+    # Processes that `conftest.py` kills after each test, in case it fails halfway.
+    started: ClassVar[list[subprocess.Popen]] = []
 
     def __init__(self, runi, root, files=None, env=None):
         self.runi, self.root, self.env = runi, Path(root), dict(env or {})
@@ -37,6 +52,7 @@ class Workspace:
             stderr=subprocess.PIPE,
             text=True,
         )
+        self.started.append(self.process)
         return self.process
 
     def finish(self, process, exit=0):
@@ -49,11 +65,63 @@ class Workspace:
             output = "".join(process.communicate())
             raise AssertionError(f"{command} timed out\n{output}") from None
 
-        assert exit in (None, process.returncode), f"{command}: exit code {process.returncode}, expected {exit}\n{output}"
+        assert exit in (None, process.returncode), (
+            f"{command}: exit code {process.returncode}, expected {exit}\n{output}"
+        )
         return output
 
     def run(self, *args, exit=0, **env):
         return self.finish(self.start(*args, **env), exit)
+
+    def stdout(self, *args):
+        """Runs a command that must succeed, and returns only its standard output."""
+        process = self.start(*args)
+        stdout, stderr = process.communicate(timeout=COMMAND_TIMEOUT_SECONDS)
+        assert process.returncode == 0, stderr
+        return stdout
+
+    def copy_from(self, directory):
+        outputs = shutil.ignore_patterns("out", ".runi")
+        shutil.copytree(directory, self.root, dirs_exist_ok=True, ignore=outputs)
+
+    def commit(self):
+        """Commits all files to a new Git repository."""
+        git = ["git", "-c", "user.name=Ada", "-c", "user.email=ada@example.com"]
+        for command in ["init -q", "add -A", "commit -q --no-gpg-sign -m first"]:
+            subprocess.run([*git, *command.split()], cwd=self.root, check=True)
+
+    @contextlib.contextmanager
+    def cluster(self, *options):
+        """Runs a single-node cluster, which must neither exit nor panic in the block."""
+        command = [self.runi, "up", "--listen", "127.0.0.1:0", *options]
+        with (
+            tempfile.NamedTemporaryFile() as file,
+            subprocess.Popen(
+                command,
+                cwd=self.root,
+                env=os.environ | self.env,
+                stdout=file,
+                stderr=file,
+            ) as node,
+        ):
+            log = Path(file.name)
+            try:
+                while "Ready" not in log.read_text():
+                    assert node.poll() is None, log.read_text()
+                    time.sleep(0.1)
+                yield
+                assert node.poll() is None, log.read_text()
+                assert "panicked" not in log.read_text()
+            finally:
+                node.terminate()
+
+
+def runi_binary():
+    """The binary under test: `$RUNI_BIN`, or Cargo's debug build."""
+    target = REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target")
+    binary = Path(os.environ.get("RUNI_BIN", target / "debug/runi")).resolve()
+    assert binary.is_file(), f"{binary} is missing: run `cargo build` or set RUNI_BIN"
+    return str(binary)
 
 
 def manifest(name, url):
@@ -83,4 +151,6 @@ def delta(table, storage_options=None):
     from deltalake import DeltaTable
 
     options = storage_options if "://" in str(table) else None
-    return DeltaTable(str(table), storage_options=options).to_pyarrow_table(engine="datafusion")
+    return DeltaTable(str(table), storage_options=options).to_pyarrow_table(
+        engine="datafusion"
+    )

@@ -1,21 +1,30 @@
-"""Checks the rows of `runi synth` without Runi's engine: synthetic_rows.py RUNI WORKSPACE. It writes to the workspace."""
+"""Rows from `runi synth`, checked with jsonschema, python-stdnum and DuckDB."""
 
 import json
-import os
-import subprocess
-import sys
+from pathlib import Path
 
 import duckdb
 import jsonschema
+import pytest
 from stdnum import bic, iban, isin, lei, luhn
 from stdnum.ca import sin
+
+from support.workspace import (
+    Workspace,
+)
 
 ROWS = {"Customer": 300, "Line": 1000, "Everything": 300}
 
 # Each query counts rows that must not exist.
 QUERIES = [
-    *(f"select count(*) - count(distinct {key}) from 'Customer.parquet'" for key in ["id", "number", "email", "code"]),
-    *(f"select count({key}) - count(distinct {key}) from 'Everything.parquet'" for key in ["huge", "single", "wide", "raw", "paris", "isin"]),
+    *(
+        f"select count(*) - count(distinct {key}) from 'Customer.parquet'"
+        for key in ["id", "number", "email", "code"]
+    ),
+    *(
+        f"select count({key}) - count(distinct {key}) from 'Everything.parquet'"
+        for key in ["huge", "single", "wide", "raw", "paris", "isin"]
+    ),
     "select count(*) - count(distinct (customer, position)) from 'Line.parquet'",
     "select count(*) from 'Line.parquet' anti join 'Customer.parquet' on customer = id",
     "select count(referrer) from 'Customer.parquet' a anti join 'Customer.parquet' b on a.referrer = b.id",
@@ -26,45 +35,69 @@ QUERIES = [
 CHECK_DIGITS = {"isin": isin, "lei": lei, "bic": bic, "card": luhn, "sin": sin}
 
 
-def runi(*arguments):
-    done = subprocess.run([sys.argv[1], *map(str, arguments)], capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+@pytest.fixture(scope="module")
+def shop(runi, tmp_path_factory):
+    """A workspace with generated rows for each contract."""
+    workspace = Workspace(runi, tmp_path_factory.mktemp("shop"))
+    workspace.copy_from(Path(__file__).with_name("shop"))
+    for contract, count in ROWS.items():
+        for extension in ["jsonl", "parquet"]:
+            workspace.run(
+                "synth",
+                contract,
+                f"--rows={count}",
+                "--seed=7",
+                "--locale=de-DE",
+                f"--out={contract}.{extension}",
+            )
+    return workspace
 
 
-def rows_of(path):
-    with open(path, encoding="utf-8") as file:
+def read_rows(workspace, name):
+    with open(workspace.root / name, encoding="utf-8") as file:
         return [json.loads(line) for line in file]
 
 
-def main():
-    os.chdir(sys.argv[2])
-    for contract, count in ROWS.items():
-        schema = json.loads(runi("contract", "export", contract, "--to", "json-schema"))
-        validator = jsonschema.validators.validator_for(schema)(schema, format_checker=jsonschema.FormatChecker())
-        for extension in ["jsonl", "parquet"]:
-            runi("synth", contract, "--rows", count, "--seed", 7, "--locale", "de-DE", "--out", f"{contract}.{extension}")
-        rows = rows_of(f"{contract}.jsonl")
-        assert len(rows) == count
-        for row in rows:
-            validator.validate(row)
-            assert not row.get("iban") or iban.is_valid(row["iban"], check_country=False), row["iban"]
-            for field, format in CHECK_DIGITS.items():
-                assert not row.get(field) or format.is_valid(row[field]), row[field]
-
-        # The validator has to notice the violations that JSON Schema can express.
-        violations = json.loads(runi("synth", contract, "--rows", 100, "--violations", "--out", "wrong.jsonl"))["violations"]
-        rows = rows_of("wrong.jsonl")
-        for violation in violations:
-            if violation["rule"].split(":")[0] in ["required", "enum", "length", "matches"]:
-                assert not validator.is_valid(rows[violation["row"] - 1]), violation
-
-    database = duckdb.connect()
-    database.execute("set TimeZone = 'UTC'")
-    for query in QUERIES:
-        assert database.execute(query).fetchone() == (0,), query
-    print(f"{sum(ROWS.values())} synthetic rows are valid")
+def validator_for(workspace, contract):
+    schema = json.loads(
+        workspace.stdout("contract", "export", contract, "--to", "json-schema")
+    )
+    return jsonschema.validators.validator_for(schema)(
+        schema, format_checker=jsonschema.FormatChecker()
+    )
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("contract", ROWS)
+def test_rows_satisfy_the_schema_and_check_digits(shop, contract):
+    validator, rows = (
+        validator_for(shop, contract),
+        read_rows(shop, f"{contract}.jsonl"),
+    )
+    assert len(rows) == ROWS[contract]
+
+    for row in rows:
+        validator.validate(row)
+        assert not row.get("iban") or iban.is_valid(row["iban"], check_country=False)
+        for field, standard in CHECK_DIGITS.items():
+            assert not row.get(field) or standard.is_valid(row[field])
+
+
+@pytest.mark.parametrize("contract", ROWS)
+def test_violations_fail_the_schema(shop, contract):
+    report = shop.stdout(
+        "synth", contract, "--rows=100", "--violations", "--out=wrong.jsonl"
+    )
+    validator, rows = validator_for(shop, contract), read_rows(shop, "wrong.jsonl")
+
+    for violation in json.loads(report)["violations"]:
+        # JSON Schema cannot express the other rules.
+        if violation["rule"].split(":")[0] in ["required", "enum", "length", "matches"]:
+            assert not validator.is_valid(rows[violation["row"] - 1]), violation
+
+
+@pytest.mark.parametrize("query", QUERIES)
+def test_keys_references_and_rules_hold(shop, monkeypatch, query):
+    monkeypatch.chdir(shop.root)
+    with duckdb.connect() as database:
+        database.execute("set TimeZone = 'UTC'")
+        assert database.execute(query).fetchone() == (0,)

@@ -1,4 +1,4 @@
-//! What the cluster knows about datasets, and who can see it in the dashboard. `.ci/dashboard` uses the pages in a browser.
+//! What the cluster knows about datasets, and who can see it in the dashboard. `tests/oracles/dashboard` uses the pages in a browser.
 
 use super::tokens::two_herds;
 use super::{Cluster, MEMBER, PATIENCE};

@@ -1,6 +1,6 @@
 //! Runs a test as root with its own network, mounts, processes and temporary files. Linux removes all of them when the test ends, in any way.
 
-use crate::faults::as_root;
+use crate::support::as_root;
 use crate::support::skip;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! Streams that a cluster keeps running. `.ci/kafka` does the same with a topic.
+//! Streams that a cluster keeps running. `tests/oracles/kafka` does the same with a topic.
 
 use super::processes::{entries, eventually, signal};
 use super::usage::sum;

@@ -1,4 +1,4 @@
-//! Schedules with a cron pattern. `oracles/schedules.py` has written the expected times.
+//! Schedules with a cron pattern. `tests/oracles/cluster/test_schedules.py` has written the expected times.
 
 use super::{DAY, HOUR, MINUTE, Replay, Scenario, at, cron, deployment};
 use crate::schedules::timestamp;
@@ -17,7 +17,7 @@ struct Case {
 }
 
 fn cases() -> Vec<Case> {
-    serde_json::from_str(include_str!("../../../../oracles/cases/schedules.json")).unwrap()
+    serde_json::from_str(include_str!("../../../../golden/schedules.json")).unwrap()
 }
 
 #[test]

@@ -151,7 +151,7 @@ fn messages_read_well() {
             lines.push(format!("{}  {}", change.rule.id, change.message));
         }
     }
-    insta::assert_snapshot!(lines.join("\n"));
+    test_support::assert_snapshot!(lines.join("\n"));
 }
 
 /// A contract with columns of several types, and these lines.

@@ -107,7 +107,7 @@ fn the_fixtures_of_each_rule_violate_only_this_rule() {
         );
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
-    insta::assert_snapshot!("every_rule", lines.join("\n"));
+    test_support::assert_snapshot!("every_rule", lines.join("\n"));
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn a_column_is_followed_into_computed_columns() {
     let engine = engine();
     let index = ImpactIndex::new("", &pipelines, engine.as_ref());
     let hits = index.contract_hits("Flight", &columns(&["dep_delay"]));
-    insta::assert_snapshot!("flight_dep_delay", to_text(&hits).join("\n"));
+    test_support::assert_snapshot!("flight_dep_delay", to_text(&hits).join("\n"));
 
     // Each hit has the line of a step, sink or check.
     for hit in &hits {
@@ -272,7 +272,7 @@ fn nested_fields_are_followed_under_other_names() {
     let pipelines = plans(&sample_files("trades"));
     let engine = engine();
     let index = ImpactIndex::new("", &pipelines, engine.as_ref());
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         "trade_raw_instrument",
         to_text(&index.contract_hits("TradeRaw", &columns(&["instrument.isin", "price"])))
             .join("\n")

@@ -168,10 +168,16 @@ fn a_submodule_is_a_separate_repository() {
 
 #[test]
 #[cfg(unix)]
-#[ignore = "needs root, to change the owner of a directory"]
 fn a_repository_of_another_user_is_not_trusted() {
     let repo = TestRepository::with_files(&[]);
-    std::os::unix::fs::chown(repo.path(".git"), Some(54_321), None).unwrap();
+    let chown = test_support::as_root("chown")
+        .arg("54321")
+        .arg(repo.path(".git"))
+        .output();
+    if !chown.is_ok_and(|output| output.status.success()) {
+        return test_support::skip("only root can change the owner of a directory");
+    }
+
     let error = discover_error(repo.top());
     assert_eq!(error.code().id, "E0902");
     assert!(error.help().contains("safe.directory"), "{}", error.help());

@@ -103,7 +103,7 @@ fn write(
 /// All rows of the table: the text and the two times of each version, sorted.
 fn table(root: &Path) -> Vec<Version> {
     let table = root.join("table");
-    // Only the source knows deletion vectors. `.ci/month` reads such tables with another program.
+    // Only the source knows deletion vectors. `tests/oracles/incremental` reads such tables with another program.
     let has_vectors = std::fs::read_dir(&table).unwrap().any(|file| {
         file.unwrap()
             .path()

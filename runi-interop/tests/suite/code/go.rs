@@ -17,7 +17,7 @@ fn fields(lines: &str) -> String {
 
 #[test]
 fn a_file_with_every_tag() {
-    insta::assert_snapshot!(shown(Format::Go, MODELS));
+    test_support::assert_snapshot!(shown(Format::Go, MODELS));
 }
 
 #[test]
@@ -33,12 +33,12 @@ fn a_type_is_chosen_by_its_name() {
     assert_eq!(names(&["Line"]), ["Line"]);
     assert_eq!(names(&["Shipment", "Address"]), ["Shipment", "Address"]);
     let error = read(Format::Go, MODELS, &["Ordre", "Helper"]).unwrap_err();
-    insta::assert_snapshot!(problems(MODELS, &error));
+    test_support::assert_snapshot!(problems(MODELS, &error));
 }
 
 #[test]
 fn invalid_tags_are_reported_at_their_place() {
-    insta::assert_snapshot!(fields(
+    test_support::assert_snapshot!(fields(
         "A string `class:\"confidental\"`\n\
          B string `mask:\"hsh\"`\n\
          C int `validate:\"gt=abc\"`\n\
@@ -61,7 +61,7 @@ fn invalid_tags_are_reported_at_their_place() {
 
 #[test]
 fn tags_must_fit_the_type() {
-    insta::assert_snapshot!(fields(
+    test_support::assert_snapshot!(fields(
         "F int `default:\"many\"`\n\
          G string `runi:\"matches=[A-Z\"`\n\
          H string `runi:\"range(min=1)\"`\n\
@@ -71,14 +71,14 @@ fn tags_must_fit_the_type() {
          Q time.Time `default:\"yesterday\"`\n\
          R []string `validate:\"email\"`"
     ));
-    insta::assert_snapshot!(go(
+    test_support::assert_snapshot!(go(
         "//runi:@rule \"odd\": B > 1\n//runi:freshness(1h, on=A),key(C)\ntype T struct { A int }\n"
     ));
 }
 
 #[test]
 fn syntax_errors_have_a_position() {
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         [
             go("type T struct { A string `json:\"a\" }\n"),
             go("type struct { }"),
@@ -91,7 +91,7 @@ fn syntax_errors_have_a_position() {
 
 #[test]
 fn all_losses_are_reported() {
-    insta::assert_snapshot!(fields(
+    test_support::assert_snapshot!(fields(
         "A any\nB error\nC complex128\nD uintptr\nE interface{ X() }\nF map[string]chan int\nG other.Thing\nH Unknown\n\
          I [4]int\nJ [][]*string\nK **int\nL map[int64][]float32\nM struct{}\nN sql.Null[time.Time]\nO null.String\nP *[]byte\nQ big.Int\n\
          R string `validate:\"url|email\"`\nS string `validate:\"required_if=A 1\"`\nT string `validate:\"is_cool\"`\nU string `validate:\"ne=x\"`\n\
@@ -101,7 +101,7 @@ fn all_losses_are_reported() {
 
 #[test]
 fn embedded_structs_follow_the_rules_of_the_language() {
-    insta::assert_snapshot!(go(
+    test_support::assert_snapshot!(go(
         "type Outer struct {\n\tInner\n\t*Maybe\n\tNamed `json:\"named\"`\n\tID\n\tother.Thing\n\tA int\n}\n\
          type Inner struct { A string; B int; Twice int }\n\
          type Maybe struct { C int; Twice int }\n\
@@ -112,7 +112,7 @@ fn embedded_structs_follow_the_rules_of_the_language() {
 
 #[test]
 fn recursive_types_are_rejected() {
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         [
             go("type Node struct { Next *Node }\n"),
             go("type A struct { B []B }\ntype B struct { C map[string]C }\ntype C struct { A *A }\n"),
@@ -125,7 +125,7 @@ fn recursive_types_are_rejected() {
 
 #[test]
 fn types_with_marshalers_are_text() {
-    insta::assert_snapshot!(go(
+    test_support::assert_snapshot!(go(
         "type Level int\nfunc (l Level) MarshalText() ([]byte, error) { return nil, nil }\n\
          type T struct { L Level; M *Level `json:\",omitempty\"` }\n"
     ));

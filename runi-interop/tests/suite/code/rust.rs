@@ -16,7 +16,7 @@ fn fields(lines: &str) -> String {
 
 #[test]
 fn a_file_with_every_attribute() {
-    insta::assert_snapshot!(rust(MODELS));
+    test_support::assert_snapshot!(rust(MODELS));
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn a_type_is_chosen_by_its_name() {
         names(&["Parcel", "Address", "Order"]),
         ["Parcel", "Address", "ShopOrder"]
     );
-    insta::assert_snapshot!(problems(
+    test_support::assert_snapshot!(problems(
         MODELS,
         &read(Format::Rust, MODELS, &["Lines", "Page"]).unwrap_err()
     ));
@@ -42,7 +42,7 @@ fn a_type_is_chosen_by_its_name() {
 
 #[test]
 fn invalid_attributes_are_reported_at_their_place() {
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         [
             fields(
                 "#[runi(class = \"confidental\")] a: String,\n\
@@ -67,7 +67,7 @@ fn invalid_attributes_are_reported_at_their_place() {
 
 #[test]
 fn attributes_must_fit_the_type() {
-    insta::assert_snapshot!(fields(
+    test_support::assert_snapshot!(fields(
         "#[runi(range(min = \"x\"))] c: i64,\n\
          #[runi(default = \"many\")] d: i64,\n\
          #[runi(matches = \"[A-Z\")] e: String,\n\
@@ -79,7 +79,7 @@ fn attributes_must_fit_the_type() {
 
 #[test]
 fn syntax_errors_have_a_position() {
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         [
             rust("struct T { a: Vec<, }"),
             rust("struct T { a: i64"),
@@ -93,7 +93,7 @@ fn syntax_errors_have_a_position() {
 
 #[test]
 fn all_losses_are_reported() {
-    insta::assert_snapshot!(fields(
+    test_support::assert_snapshot!(fields(
         "a: serde_json::Value,\nb: Box<dyn Fn()>,\nc: fn(i64) -> i64,\nd: *const u8,\ne: (),\nf: u128,\ng: char,\nh: other::Thing,\n\
          i: Option<Option<i8>>,\nj: HashMap<String, Vec<Option<f32>>>,\nk: Cow<'static, str>,\nl: Foo<Bar>,\nm: [[u8; 4]; 2],\n\
          #[serde(default = \"now\")] n: i64,\n#[serde(serialize_with = \"odd\")] o: i64,\np: impl Fn(),\nq: Arc<Mutex<i64>>,\nr: SystemTime,"
@@ -102,7 +102,7 @@ fn all_losses_are_reported() {
 
 #[test]
 fn recursive_types_are_rejected() {
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         [
             rust("struct Node { next: Option<Box<Node>> }"),
             rust("struct A { b: Vec<B> }\nstruct B { a: Option<Box<A>> }"),

@@ -37,13 +37,13 @@ Contract: Customer
 #[test]
 fn a_contract_becomes_a_schema() {
     let exported = write(export::Format::Arrow, &contracts(CUSTOMER));
-    insta::assert_snapshot!("arrow_schema", one(&exported));
+    test_support::assert_snapshot!("arrow_schema", one(&exported));
 }
 
 #[test]
 fn a_contract_becomes_a_page() {
     let exported = write(export::Format::Markdown, &contracts(CUSTOMER));
-    insta::assert_snapshot!("markdown_page", one(&exported));
+    test_support::assert_snapshot!("markdown_page", one(&exported));
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn losses_are_reported() {
         .collect();
     assert_eq!(types, ["string", "binary", "string", "string", "int32"]);
     assert_eq!(contract.fields[0].description, "A name");
-    insta::assert_snapshot!("arrow_losses", shown(&losses));
+    test_support::assert_snapshot!("arrow_losses", shown(&losses));
 }
 
 #[test]

@@ -34,7 +34,7 @@ Contract: Trade
 #[test]
 fn exported_schemas_are_valid() {
     let exported = write(export::Format::Avro, &contracts(TRADE));
-    insta::assert_snapshot!("avro_schema", one(&exported));
+    test_support::assert_snapshot!("avro_schema", one(&exported));
     // `uint64` becomes a decimal, whose default would be bytes in Avro.
     assert_eq!(
         shown(&exported.losses),
@@ -70,7 +70,7 @@ fn losses_are_reported() {
            {"name": "name", "type": "string", "doc": "Full"}, {"name": "age", "type": ["null", "int"], "default": null}]}}
       ]}"#;
     let imported = read(Format::Avro, schema.as_bytes()).unwrap();
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         "avro_import",
         format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
     );

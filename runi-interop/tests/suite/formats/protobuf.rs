@@ -32,7 +32,7 @@ Contract: Trade
 "#,
     );
     let exported = write(export::Format::Protobuf, &shop);
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         "protobuf_text",
         format!(
             "{}\n/* lost:\n{}*/\n",
@@ -81,7 +81,7 @@ service Orders { rpc Get(Card) returns (Order); }
 #[test]
 fn losses_are_reported() {
     let imported = read(Format::Protobuf, ORDERS.as_bytes()).unwrap();
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         "protobuf_import",
         format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
     );
@@ -334,7 +334,7 @@ fn invalid_files_have_a_code() {
         b"syntax = \"proto3\";\n\nmessage M {\n  Nowhere n = 1;\n}\n",
     )
     .unwrap_err();
-    insta::assert_snapshot!("protobuf_error", error.to_string());
+    test_support::assert_snapshot!("protobuf_error", error.to_string());
 }
 
 proptest! {

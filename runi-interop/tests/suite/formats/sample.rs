@@ -76,7 +76,7 @@ fn real_data() {
             &options,
         )
         .unwrap();
-        insta::assert_snapshot!(snapshot, all(&imported));
+        test_support::assert_snapshot!(snapshot, all(&imported));
     }
 }
 
@@ -91,7 +91,7 @@ fn lines_of_json() {
         },
     )
     .unwrap();
-    insta::assert_snapshot!("sample_trades", all(&imported));
+    test_support::assert_snapshot!("sample_trades", all(&imported));
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn ambiguous_values_are_not_converted() {
             n % 7,
         );
     }
-    insta::assert_snapshot!("sample_careful", all(&infer(&rows, "csv")));
+    test_support::assert_snapshot!("sample_careful", all(&infer(&rows, "csv")));
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn json_of_every_kind() {
         lines += if n == 20 { "\nnot json\n" } else { "\n" };
     }
     lines += "{\"late\": 1}\n";
-    insta::assert_snapshot!("sample_json", all(&infer(&lines, "jsonl")));
+    test_support::assert_snapshot!("sample_json", all(&infer(&lines, "jsonl")));
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn tables_in_every_dialect() {
     for (dialect, name) in DIALECTS.into_iter().zip(names) {
         assert_eq!(name, format!("sql_{dialect}"));
         let exported = write(&shop, dialect);
-        insta::assert_snapshot!(
+        test_support::assert_snapshot!(
             name,
             format!(
                 "{}\n/* lost:\n{}*/\n",
@@ -187,7 +187,7 @@ FROBNICATE everything;
         ..Options::default()
     };
     let imported = read_with(Format::Sql, dump.as_bytes(), &options).unwrap();
-    insta::assert_snapshot!(
+    test_support::assert_snapshot!(
         "sql_postgres_dump",
         format!("{}\n{}", text(&imported.contracts), shown(&imported.losses))
     );

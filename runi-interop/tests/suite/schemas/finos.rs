@@ -63,7 +63,7 @@ fn contexts_of_fdc3() {
     assert_eq!(imports.len(), 14);
     assert_valid(&imports);
     for (file, imported) in &imports {
-        insta::assert_snapshot!(format!("fdc3 {file}"), shown(imported));
+        test_support::assert_snapshot!(format!("fdc3 {file}"), shown(imported));
     }
     assert_no_other_snapshots(
         module_path!(),
@@ -78,7 +78,7 @@ fn types_of_the_common_domain_model() {
     assert_eq!(imports.len(), 8);
     assert_valid(&imports);
     for (file, imported) in &imports {
-        insta::assert_snapshot!(format!("cdm {file}"), shown(imported));
+        test_support::assert_snapshot!(format!("cdm {file}"), shown(imported));
     }
     assert_no_other_snapshots(
         module_path!(),

@@ -117,7 +117,7 @@ fn every_keyword_that_is_read() {
     let imported = import(From::JsonSchema, "keywords.schema.json", &text)
         .unwrap_or_else(|error| panic!("{}", problems("k", &text, &error)));
     let written = write::file(&imported.contracts).unwrap();
-    insta::assert_snapshot!(format!("{written}\n--- not kept\n{}\n", losses(&imported)));
+    test_support::assert_snapshot!(format!("{written}\n--- not kept\n{}\n", losses(&imported)));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn invalid_schemas_have_line_numbers() {
         let error = import(From::JsonSchema, "a.json", text).unwrap_err();
         report += &format!("{what}\n{}\n\n", problems("a.json", text, &error));
     }
-    insta::assert_snapshot!(report);
+    test_support::assert_snapshot!(report);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn recursive_schemas_end() {
             lines[..lines.len().min(12)].join("\n")
         );
     }
-    insta::assert_snapshot!(report);
+    test_support::assert_snapshot!(report);
 }
 
 #[test]

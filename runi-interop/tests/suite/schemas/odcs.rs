@@ -50,7 +50,7 @@ fn a_contract_as_odcs() {
     let text = "Contract: Trade\n  \"\"\"Trades,\n  as the venue sends them.\"\"\"\n  @version(1.2.0)\n  @owner(markets, contact=\"m@example.com\")\n  @classification(internal)\n  @drift(extra=fail)\n\n  id string @required \"The venue's number\"\n  symbol string @matches(\"[A-Z.]{1,8}\") @length(max=8)\n  price decimal(18, 6) @required @range(min=0, exclusive=true) @unit(USD)\n  side enum(buy, sell) @required(on_fail=fail)\n  at timestamp(UTC) @required\n  mail string @pii(email) @mask(hash) @access(support) @format(email)\n  legs list<struct<id: string, notional: decimal(18, 2)>>\n\n  @key(id)\n  @unique(symbol, at)\n  @rule \"sold dear\": price > 1 or side = 'buy'\n  @references(symbol, Instrument.symbol)\n  @freshness(15m, on=at)\n  @renamed_from(no, to=id, until=2027-03-31)\n";
     let contract = contracts(text).remove(0);
     let (exported, _) = export(To::Odcs, &contract);
-    insta::assert_snapshot!(exported);
+    test_support::assert_snapshot!(exported);
     assert_eq!(
         import(From::Odcs, "t.yaml", &exported).unwrap().contracts,
         [contract]
@@ -80,7 +80,7 @@ fn real_documents_are_imported() {
         let imported = import(From::Odcs, name, &text)
             .unwrap_or_else(|error| panic!("{}", problems(name, &text, &error)));
         let written = write::file(&imported.contracts).unwrap();
-        insta::assert_snapshot!(
+        test_support::assert_snapshot!(
             format!("odcs {name}"),
             format!("{written}\n--- not kept\n{}\n", losses(&imported))
         );
@@ -113,7 +113,7 @@ fn invalid_documents_have_line_numbers() {
         let error = import(From::Odcs, "a.yaml", text).unwrap_err();
         report += &format!("{what}\n{}\n\n", problems("a.yaml", text, &error));
     }
-    insta::assert_snapshot!(report);
+    test_support::assert_snapshot!(report);
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub(crate) fn assert_no_other_snapshots<'n>(
     names: impl IntoIterator<Item = &'n str>,
 ) {
     let start = format!("{}__{family} ", module.replace("::", "__"));
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suite/schemas/snapshots");
+    let folder = test_support::snapshot_directory!();
     let there = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap());

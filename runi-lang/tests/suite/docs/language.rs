@@ -137,7 +137,7 @@ fn valid_examples_run() {
                 .locations()
                 .any(|location| scheme(&location.path) == Some(POSTGRES))
         };
-        // `.ci/databases` runs such scenarios.
+        // `tests/oracles/databases` runs such scenarios.
         let pipelines = workspace
             .pipelines(engine().as_ref(), &[])
             .unwrap()

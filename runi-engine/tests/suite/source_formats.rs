@@ -1,1 +1,0 @@
-//! Tests sources through their public interface.

@@ -1,0 +1,172 @@
+//! The one list of programs that the checks need, for laptops, containers and hosted runners.
+
+use crate::checks::Check;
+use crate::oracles;
+use crate::project::{Project, RunCommand, is_privileged, is_root};
+use anyhow::{Context, Result, ensure};
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+const POSTGRES_CHECKS: &str =
+    "smoke cdc databases emit erasure faults incremental sql streams tutorial";
+const NODE_CHECKS: &str = "artifacts cluster dashboard editors stores telemetry";
+
+/// A program, its Debian package, and the checks that need it (`*` for all).
+const SYSTEM_PACKAGES: &[(&str, &str, &str)] = &[
+    ("busybox", "busybox-static", "cgroups"),
+    ("c++", "g++", "fuzz"),
+    ("chromium", "chromium", "dashboard"),
+    ("cpio", "cpio", "cgroups"),
+    ("docker-registry", "docker-registry", "artifacts"),
+    ("faketime", "faketime", "test artifacts"),
+    ("git", "git", "*"),
+    ("initdb", "postgresql", POSTGRES_CHECKS),
+    ("ip", "iproute2", "test"),
+    ("make", "make", "*"),
+    ("mariadb", "mariadb-client", "databases streams"),
+    ("mariadbd", "mariadb-server", "databases streams"),
+    ("node", "nodejs", "test"),
+    ("npm", "npm", NODE_CHECKS),
+    ("openssl", "openssl", "*"),
+    ("perl", "perl", "features kafka-tls"),
+    ("pip3", "python3-pip", "*"),
+    ("prometheus", "prometheus", "telemetry"),
+    (
+        "prometheus-pushgateway",
+        "prometheus-pushgateway",
+        "telemetry",
+    ),
+    ("qemu-system-x86_64", "qemu-system-x86", "cgroups"),
+    ("skopeo", "skopeo", "artifacts"),
+];
+
+const CARGO_TOOLS: &[(&str, &str)] = &[("cargo-deny", "0.19.0"), ("cargo-fuzz", "0.13.1")];
+const UV: &str = "uv==0.13.15";
+const WASM_TARGET: &str = "wasm32-unknown-unknown";
+
+/// Installs what is missing if that needs no password. Otherwise the affected tests are skipped.
+pub(crate) fn prepare(project: &Project, checks: &[Check]) {
+    if is_privileged()
+        && let Err(error) = install(project, checks)
+    {
+        eprintln!("warning: {error:#}");
+    }
+
+    for package in missing_packages(project, checks) {
+        eprintln!("warning: {package} is not installed; see `cargo xtask setup --help`");
+    }
+}
+
+pub(crate) fn install(project: &Project, checks: &[Check]) -> Result<()> {
+    let missing = missing_packages(project, checks);
+    if !missing.is_empty() {
+        apt_install(project, &missing.join(" "))?;
+    }
+
+    if checks.iter().any(|check| check.name == "plugins") {
+        project
+            .command("rustup target add")
+            .arg(WASM_TARGET)
+            .run()?;
+    }
+    Ok(())
+}
+
+fn apt_install(project: &Project, packages: &str) -> Result<()> {
+    ensure!(
+        project.has_program("apt-get"),
+        "install the equivalents of these Debian packages: {packages}"
+    );
+    let sudo = if is_root() { "" } else { "sudo" };
+    let apt =
+        format!("{sudo} env DEBIAN_FRONTEND=noninteractive apt-get -qq -o Acquire::Retries=3");
+
+    // An unrelated broken source fails the update, but not the installation.
+    if let Err(error) = project.command(&format!("{apt} update")).run() {
+        eprintln!("warning: {error:#}");
+    }
+    project
+        .command(&format!("{apt} install --no-install-recommends {packages}"))
+        .run()
+}
+
+fn missing_packages(project: &Project, checks: &[Check]) -> Vec<&'static str> {
+    let is_selected = |name| name == "*" || checks.iter().any(|check| check.name == name);
+    SYSTEM_PACKAGES
+        .iter()
+        .filter(|(_, _, needed_by)| needed_by.split(' ').any(is_selected))
+        .filter(|(program, _, _)| !project.has_program(program) && !is_postgres_program(program))
+        .map(|&(_, package, _)| package)
+        .collect()
+}
+
+/// Debian installs the PostgreSQL server outside the search path.
+fn is_postgres_program(program: &str) -> bool {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
+    versions
+        .flatten()
+        .any(|version| version.path().join("bin").join(program).exists())
+}
+
+pub(crate) fn uv(project: &Project) -> Result<()> {
+    if project.has_program("uv") {
+        return Ok(());
+    }
+
+    let prefix = project.tools.join("uv");
+    project
+        .command(&format!(
+            "python3 -m pip install --quiet --upgrade {UV} --target"
+        ))
+        .arg(&prefix)
+        .run()?;
+    add_to_path(project, &prefix, "uv")
+}
+
+/// Installs a Cargo subcommand, prebuilt from conda-forge if possible.
+pub(crate) fn cargo_tool(project: &Project, name: &str) -> Result<()> {
+    if project.has_program(name) {
+        return Ok(());
+    }
+
+    let (_, version) = CARGO_TOOLS
+        .iter()
+        .find(|(tool, _)| *tool == name)
+        .with_context(|| format!("`{name}` has no pinned version"))?;
+    let prefix = project.tools.join(name);
+    let prebuilt =
+        format!("micromamba create -y --override-channels -c conda-forge {name}={version} -p");
+    if !project.command(&prebuilt).arg(&prefix).succeeds() {
+        project
+            .command(&format!("cargo install --locked {name}@{version} --root"))
+            .arg(&prefix)
+            .run()?;
+    }
+    add_to_path(project, &prefix, name)
+}
+
+fn add_to_path(project: &Project, prefix: &Path, program: &str) -> Result<()> {
+    let link = project.tools.join("bin").join(program);
+    fs::create_dir_all(project.tools.join("bin"))?;
+    if link.is_symlink() {
+        fs::remove_file(&link)?;
+    }
+    Ok(symlink(prefix.join("bin").join(program), link)?)
+}
+
+/// Installs the npm packages of the integration tests, unless they match the lock file.
+pub(crate) fn node_modules(project: &Project) -> Result<()> {
+    let directory = project.root.join(oracles::DIRECTORY);
+    let lock = fs::read(directory.join("package-lock.json"))?;
+    let stamp = directory.join("node_modules/.installed");
+    if fs::read(&stamp).is_ok_and(|installed| installed == lock) {
+        return Ok(());
+    }
+
+    project
+        .command("npm ci --no-audit --no-fund --ignore-scripts")
+        .current_dir(directory)
+        .run()?;
+    Ok(fs::write(stamp, lock)?)
+}
