@@ -212,6 +212,8 @@ fn every_file_of_a_fixture_is_used() {
         .into_iter()
         .map(|(_, text)| text)
         .collect();
+    let without_whitespace: String = tests.split_whitespace().collect();
+
     let mut problems = Vec::new();
     for (manifest, path) in all.iter().filter(|(name, _)| name.ends_with("Runi.toml")) {
         let Some(dir) = manifest.strip_suffix("/Runi.toml") else {
@@ -262,9 +264,9 @@ fn every_file_of_a_fixture_is_used() {
             Some(own) => {
                 let test = own.trim_end_matches(|c: char| c == '-' || c.is_ascii_digit());
                 let family = own.split_once(' ').map(|(family, _)| {
-                    format!("assert_no_other_snapshots(module_path!(), \"{family}\",")
+                    format!("assert_no_other_snapshots(module_path!(),\"{family}\",")
                 });
-                family.is_some_and(|call| tests.contains(&call))
+                family.is_some_and(|call| without_whitespace.contains(&call))
                     || tests.contains(&format!("fn {test}("))
                     || tests.contains(&format!("\"{own}\""))
             }
