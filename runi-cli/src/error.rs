@@ -9,6 +9,7 @@ use runi_lang::select::SelectError;
 use runi_lang::workspace::OpenError;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::nearest;
+use runi_model::error::MissingFeature;
 use runi_sbom::ArtifactError;
 use runi_state::StateError;
 use std::path::Path;
@@ -142,6 +143,12 @@ impl CommandError {
         } else {
             self
         }
+    }
+}
+
+impl From<MissingFeature> for CommandError {
+    fn from(error: MissingFeature) -> Self {
+        Self::environment(error.to_string()).explained(error.code())
     }
 }
 

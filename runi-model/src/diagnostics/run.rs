@@ -39,4 +39,6 @@ codes! {
     OUT_OF_MEMORY = "E0820", "out-of-memory", Error;
     /// The slice of a step has ended before the run.
     SLICE_LOST = "E0821", "slice-lost", Error;
+    /// The binary was built without a cargo feature that the operation needs.
+    MISSING_FEATURE = "E0830", "missing-cargo-feature", Error;
 }
