@@ -1,21 +1,19 @@
 //! Offers a machine to the cluster, and does what the cluster orders.
 
-use crate::executors::{self, Hosted, Link};
 use crate::limits::Limits;
 use crate::places::DataDirectory;
 use crate::{leftovers, run};
 use runi_api::MAX_MESSAGE;
 use runi_api::v1::agents_client::AgentsClient;
 use runi_api::v1::{
-    self as api, Attempt, AttendRequest, Certificate, Peer, RenewRequest, Resources, order,
+    self as api, Attempt, AttendRequest, Certificate, RenewRequest, Resources, order,
 };
 use runi_model::lock;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -37,7 +35,7 @@ pub struct Options {
     pub engine: fn() -> Arc<dyn SqlEngine>,
 }
 
-/// How an agent reaches the servers and the other agents of its cluster.
+/// How an agent reaches the servers of its cluster.
 #[tonic::async_trait]
 pub trait Connections: Send + Sync {
     /// A connection with the certificate of this machine. The first call opens it.
@@ -51,12 +49,6 @@ pub trait Connections: Send + Sync {
 
     /// Uses another certificate from now on. `false` if this machine makes its own.
     fn renew(&self, certificate: &Certificate) -> bool;
-
-    /// An encrypted connection to another agent, on which both have proved who they are.
-    async fn call_agent(&self, peer: &Peer) -> std::io::Result<Box<dyn Link>>;
-
-    /// The other end of such a connection, and the serial number of the machine that has opened it.
-    async fn accept_agent(&self, stream: TcpStream) -> std::io::Result<(Box<dyn Link>, String)>;
 }
 
 /// How long an agent uses a certificate.
@@ -92,10 +84,6 @@ pub struct Agent {
     pub(crate) limits: Limits,
     /// The runs that are not reported as ended, and how to cancel them.
     active: Mutex<HashMap<(String, u32), watch::Sender<bool>>>,
-    /// Where it listens for other agents.
-    address: OnceLock<String>,
-    /// The executors of runs of other agents.
-    pub(crate) hosted: Hosted,
 }
 
 impl Agent {
@@ -123,19 +111,10 @@ impl Agent {
             channels: Mutex::default(),
             limits: Limits::detect(),
             active: Mutex::default(),
-            address: OnceLock::new(),
-            hosted: Hosted::default(),
         };
         leftovers::remove(&agent.options.directory.join("artifacts"), &agent.limits)?;
         agent.connect(addresses);
         Ok(Arc::new(agent))
-    }
-
-    /// Starts executors for other agents, which reach `listener` at `address`. It must come before [`Self::serve`].
-    pub fn listen(self: &Arc<Self>, listener: TcpListener, address: String) {
-        if self.address.set(address).is_ok() {
-            tokio::spawn(executors::host(Arc::clone(self), listener));
-        }
     }
 
     /// Keeps the connections to known members, and adds those to new ones.
@@ -223,7 +202,7 @@ impl Agent {
             capacity: Some(self.options.capacity),
             unenforced: self.limits.unenforced.clone(),
             active,
-            address: self.address.get().cloned().unwrap_or_default(),
+            address: String::new(),
             labels: self.options.labels.clone().into_iter().collect(),
             taints: self.options.taints.clone(),
             herds: self
@@ -278,9 +257,8 @@ impl Agent {
         for cancel in lock(&self.active).values() {
             cancel.send_replace(true);
         }
-        self.hosted.stop();
         for _ in 0..100 {
-            if lock(&self.active).is_empty() && self.hosted.is_empty() {
+            if lock(&self.active).is_empty() {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -38,8 +38,6 @@ pub(crate) struct End {
     pub output: Option<JobOutput>,
     /// Whether the run has failed because the slice of a step had ended.
     pub has_lost_a_step: bool,
-    /// Whether this was because another agent is lost. Then the run can succeed elsewhere.
-    pub is_lost: bool,
 }
 
 impl End {

@@ -6,7 +6,6 @@
 //! job        what differs for an erasure or a replay
 //! steps      the slices of steps with `@resources`
 //! build      builds and tests a commit for the member on this machine
-//! executors  the slices of such steps on other agents
 //! end        why a run has ended
 //! usage      measures what a slice has used
 //! places     which files of the machine a scenario can use
@@ -20,7 +19,6 @@
 mod agent;
 mod build;
 mod end;
-mod executors;
 mod job;
 mod leftovers;
 mod limits;
@@ -35,7 +33,6 @@ mod stream;
 mod usage;
 
 pub use agent::{Agent, Connections, Options};
-pub use executors::Link;
 pub use job::{JOB_REQUEST, JobReport};
 pub use limits::allow_many_files;
 pub use memory::protect_memory;

@@ -16,11 +16,11 @@ use runi_api::v1::{
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, Compiled, Reference};
-use runi_telemetry::{Cause, OwnPlace, Work};
+use runi_telemetry::{OwnPlace, Work};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
@@ -53,7 +53,7 @@ pub(crate) fn attempt(run: &Run) -> Attempt {
     }
 }
 
-pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Receiver<bool>) {
+pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<bool>) {
     let run = start.run.clone().unwrap_or_default();
     let archive = agent
         .options
@@ -77,12 +77,10 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
         Err(reason) => Err(reason.clone()),
     };
     let mut end = executed.unwrap_or_else(End::failed);
-    let mut lost_agent = String::new();
     if end.has_lost_a_step
-        && let Some(loss) = steps.lost().await
+        && let Some(failure) = steps.lost().await
     {
-        (end.cause, end.reason, end.is_lost) = (loss.cause, loss.reason, loss.cause == Cause::Lost);
-        lost_agent = loss.agent.unwrap_or_default();
+        (end.cause, end.reason) = failure;
     }
     let slices = end.usage.into_iter().chain(steps.stop().await).collect();
     let usage = Usage {
@@ -115,8 +113,6 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
         record: end.record,
         examples: end.examples,
         output: end.output,
-        is_lost: end.is_lost,
-        lost_agent,
         usage: Some(usage),
         work: work.unwrap_or_default(),
     };
@@ -137,7 +133,7 @@ pub(crate) async fn run(agent: &Arc<Agent>, start: Start, cancelled: watch::Rece
 
 /// An error says why the run could not start.
 async fn execute(
-    agent: &Arc<Agent>,
+    agent: &Agent,
     start: Start,
     run: &Run,
     pipelines: &[Pipeline],
@@ -156,7 +152,7 @@ async fn execute(
     };
     // Other systems have no limits, so the run computes all steps itself.
     if cfg!(target_os = "linux") {
-        steps.start(agent, run, &start.peers).await?;
+        steps.start(agent, run).await?;
     }
     let limits = steps.rest(run);
     let groups = agent
@@ -195,7 +191,7 @@ async fn execute(
             memory: engine_memory(limits),
             cores: limits.cpu_milli.div_ceil(1000),
         };
-        slice.steps.entry(step.clone()).or_default().push(socket);
+        slice.steps.insert(step.clone(), socket);
     }
     let (mut child, stdin) = spawn(agent, slice, Stdio::piped()).await?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());

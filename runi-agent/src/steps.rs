@@ -1,22 +1,20 @@
 //! The slices of steps with `@resources`.
 //!
 //! Such a slice has no data, no network and no secret. Its standard output is a socket on which it accepts connections, and only the slice of
-//! its run sees the file of this socket. If the slice is an executor on another machine, the two agents pass these connections on.
+//! its run sees the file of this socket.
 
 use crate::agent::Agent;
 use crate::end::End;
-use crate::executors::Remote;
 use crate::limits::Groups;
 use crate::places::spills;
 use crate::run::{name, socket_path, spawn};
 use crate::slice::{SPILLS, Slice};
 use crate::usage;
-use runi_api::v1::{Peer, Resources, Run, SliceUsage};
+use runi_api::v1::{Resources, Run, SliceUsage};
 use runi_telemetry::Cause;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, ChildStdin};
@@ -27,29 +25,19 @@ const MAX_ERROR: u64 = 16 << 10;
 const NOTICE: Duration = Duration::from_secs(10);
 
 /// A slice on this machine.
-pub(crate) struct Step {
+struct Step {
     name: String,
     limits: Resources,
-    pub socket: PathBuf,
+    socket: PathBuf,
     child: Child,
     /// The slice ends when this is closed.
     input: ChildStdin,
     groups: Groups,
 }
 
-/// Why a run has lost the slice of a step.
-#[derive(Clone)]
-pub(crate) struct Loss {
-    pub reason: String,
-    /// [`Cause::Lost`] if the agent of the slice is lost. Then the step has done nothing wrong.
-    pub cause: Cause,
-    /// The other agent that had the slice, if it is known.
-    pub agent: Option<String>,
-}
-
 impl Step {
     /// `label` tells the slices of a run apart.
-    pub(crate) async fn start(
+    async fn start(
         agent: &Agent,
         run: &Run,
         label: &str,
@@ -91,13 +79,8 @@ impl Step {
         })
     }
 
-    /// Waits until the slice ends by itself.
-    pub(crate) async fn wait(&mut self) {
-        let _ = self.child.wait().await;
-    }
-
     /// Why it has ended. `None` if it is still there.
-    pub(crate) async fn failure(&mut self) -> Option<(Cause, String)> {
+    async fn failure(&mut self) -> Option<(Cause, String)> {
         let status = self.child.try_wait().ok()??;
         let mut printed = String::new();
         let _ = self
@@ -123,7 +106,7 @@ impl Step {
     }
 
     /// Ends the slice at once. The result waits for this, removes what it had, and says what it has used.
-    pub(crate) fn stop(self) -> impl Future<Output = SliceUsage> {
+    fn stop(self) -> impl Future<Output = SliceUsage> {
         let Self {
             name,
             socket,
@@ -149,20 +132,14 @@ impl Step {
 /// The slices of the steps of a run.
 #[derive(Default)]
 pub(crate) struct Steps {
-    here: Vec<Step>,
-    elsewhere: Vec<Remote>,
+    slices: Vec<Step>,
 }
 
 impl Steps {
     /// Call [`Self::stop`] also after an error.
-    pub(crate) async fn start(
-        &mut self,
-        agent: &Arc<Agent>,
-        run: &Run,
-        peers: &HashMap<String, Peer>,
-    ) -> Result<(), String> {
+    pub(crate) async fn start(&mut self, agent: &Agent, run: &Run) -> Result<(), String> {
         for (number, step) in run.steps.iter().enumerate() {
-            self.here.push(
+            self.slices.push(
                 Step::start(
                     agent,
                     run,
@@ -173,38 +150,20 @@ impl Steps {
                 .await?,
             );
         }
-        for (number, executor) in (0..).zip(&run.executors) {
-            let (label, limits) = (executor_label(number), executor.limits.unwrap_or_default());
-            match peers.get(&executor.agent) {
-                Some(peer) => self
-                    .elsewhere
-                    .push(Remote::start(agent, run, number, executor, peer)?),
-                None => self
-                    .here
-                    .push(Step::start(agent, run, &label, &executor.step, limits).await?),
-            }
-        }
         Ok(())
     }
 
     /// The step, the socket and the limits of each slice.
     pub(crate) fn sockets(&self) -> impl Iterator<Item = (&String, &PathBuf, &Resources)> {
-        let here = self
-            .here
+        self.slices
             .iter()
-            .map(|step| (&step.name, &step.socket, &step.limits));
-        here.chain(
-            self.elsewhere
-                .iter()
-                .map(|remote| (&remote.step, &remote.socket, &remote.limits)),
-        )
+            .map(|step| (&step.name, &step.socket, &step.limits))
     }
 
-    /// What is left of the limits of a run for its own slice. Executors are not a part of them.
+    /// What is left of the limits of a run for its own slice.
     pub(crate) fn rest(&self, run: &Run) -> Resources {
-        self.here
+        self.slices
             .iter()
-            .take(run.steps.len())
             .fold(run.limits.unwrap_or_default(), |rest, step| Resources {
                 cpu_milli: rest.cpu_milli.saturating_sub(step.limits.cpu_milli),
                 memory: rest.memory.saturating_sub(step.limits.memory),
@@ -212,50 +171,29 @@ impl Steps {
             })
     }
 
-    /// Why the slice of a step has ended early. `None` if all are still there, and the network cannot be the cause.
-    pub(crate) async fn lost(&mut self) -> Option<Loss> {
+    /// Why the slice of a step has ended early. `None` if all are still there.
+    pub(crate) async fn lost(&mut self) -> Option<(Cause, String)> {
         let start = tokio::time::Instant::now();
         while start.elapsed() < NOTICE {
-            for step in &mut self.here {
+            for step in &mut self.slices {
                 if let Some((cause, why)) = step.failure().await {
-                    return Some(Loss {
-                        reason: format!("its step `{}` has failed: {why}", step.name),
-                        cause,
-                        agent: None,
-                    });
+                    return Some((cause, format!("its step `{}` has failed: {why}", step.name)));
                 }
-            }
-            if let Some(loss) = self.elsewhere.iter().find_map(Remote::loss) {
-                return Some(loss);
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        // A firewall can reset a connection with rows, and leave the one that holds the executor.
-        let reason = "a connection to an executor on another agent is broken".to_owned();
-        (!self.elsewhere.is_empty()).then_some(Loss {
-            reason,
-            cause: Cause::Lost,
-            agent: None,
-        })
+        None
     }
 
-    /// Ends all slices, and removes what they had. Returns what they have used, except for those on lost agents.
+    /// Ends all slices, and removes what they had. Returns what they have used.
     pub(crate) async fn stop(self) -> Vec<SliceUsage> {
-        let here: Vec<_> = self.here.into_iter().map(Step::stop).collect();
-        let elsewhere: Vec<_> = self.elsewhere.into_iter().map(Remote::stop).collect();
+        let slices: Vec<_> = self.slices.into_iter().map(Step::stop).collect();
         let mut used = Vec::new();
-        for stopped in here {
+        for stopped in slices {
             used.push(stopped.await);
-        }
-        for stopped in elsewhere {
-            used.extend(stopped.await);
         }
         used
     }
-}
-
-pub(crate) fn executor_label(number: u32) -> String {
-    format!("x{number}")
 }
 
 /// The run can connect at once, also before the slice accepts connections.

@@ -16,10 +16,10 @@ pub(crate) static JOB: OnceLock<Zeroizing<Vec<u8>>> = OnceLock::new();
 /// What the scenarios whose outputs this run reads have written last.
 pub(crate) static WRITTEN: OnceLock<Vec<String>> = OnceLock::new();
 
-static STEPS: OnceLock<BTreeMap<String, Vec<StepSlice>>> = OnceLock::new();
+static STEPS: OnceLock<BTreeMap<String, StepSlice>> = OnceLock::new();
 
 /// The steps of this run that have slices of their own.
-pub(crate) fn steps() -> BTreeMap<String, Vec<StepSlice>> {
+pub(crate) fn steps() -> BTreeMap<String, StepSlice> {
     STEPS.get().cloned().unwrap_or_default()
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn enter_if_asked() -> Option<Result<Vec<String>, ExitCode>> {
             slice
                 .steps
                 .iter()
-                .map(|(name, sockets)| (name.clone(), sockets.iter().map(step::reach).collect()))
+                .map(|(name, socket)| (name.clone(), step::reach(socket)))
                 .collect(),
         );
     }

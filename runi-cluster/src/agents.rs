@@ -105,11 +105,6 @@ impl Agents {
             .is_none_or(|agent| agent.runs.contains(&(run.id.clone(), run.attempt)))
     }
 
-    /// Where other agents reach an agent.
-    pub(crate) fn address(&self, name: &str) -> Option<String> {
-        Some(lock(&self.connected).get(name)?.offer.address.clone())
-    }
-
     /// Forgets a run that has ended.
     pub(crate) fn forget(&self, agent: &str, attempt: &Attempt) {
         if let Some(agent) = lock(&self.connected).get_mut(agent) {

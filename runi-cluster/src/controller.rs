@@ -21,10 +21,10 @@ use crate::streams::{self, Streams};
 use crate::tidy::tidy;
 use futures::{StreamExt, TryStreamExt, stream};
 use runi_api::v1::run::State;
-use runi_api::v1::{self as api, Attempt, Members, Order, Run, order};
+use runi_api::v1::{self as api, Members, Order, Run, order};
 use runi_lang::workspace::herd::{Herd, Network};
 use runi_telemetry::Work;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// How long an agent may be missing before others get its runs. It goes on with them meanwhile.
@@ -177,28 +177,6 @@ async fn round(cluster: &Cluster, known: &mut Deployments, is_new: bool) -> Resu
                     let why = format!("the agent `{}` did not get it", run.agent);
                     lose(&mut run, &why);
                     cluster.save(&run, revision).await?;
-                } else if let Some(host) = removed_host(cluster, &run)? {
-                    // The agent of the run would go on sending rows to it, and would trust its answers.
-                    let (agent, attempt) = (
-                        run.agent.clone(),
-                        Attempt {
-                            run: run.id.clone(),
-                            number: run.attempt,
-                        },
-                    );
-                    lose(
-                        &mut run,
-                        &format!("the machine `{host}` with an executor was removed"),
-                    );
-                    if cluster.save(&run, revision).await? {
-                        cluster.agents.forget(&agent, &attempt);
-                        cluster.agents.send(
-                            &agent,
-                            Order {
-                                order: Some(order::Order::Cancel(attempt)),
-                            },
-                        );
-                    }
                 }
                 continue;
             }
@@ -373,24 +351,6 @@ fn takes_newest(run: &Run) -> bool {
     !run.interval.is_empty() || run.job().is_some()
 }
 
-/// A machine that has an executor for the agent of a run, and does not belong to the cluster any more.
-fn removed_host(cluster: &Cluster, run: &Run) -> Result<Option<String>, BarnError> {
-    for executor in run
-        .executors
-        .iter()
-        .filter(|executor| executor.agent != run.agent)
-    {
-        if cluster
-            .barn
-            .get(&format!("{MACHINES}{}", executor.agent))?
-            .is_none()
-        {
-            return Ok(Some(executor.agent.clone()));
-        }
-    }
-    Ok(None)
-}
-
 /// What the runs have come to whose outputs a run reads.
 enum Upstream {
     Succeeded,
@@ -503,33 +463,6 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
             .require(machine, machine_revision),
         &run,
     );
-    let mut peers = HashMap::new();
-    for name in run
-        .executors
-        .iter()
-        .map(|executor| &executor.agent)
-        .filter(|name| **name != agent)
-        .collect::<BTreeSet<_>>()
-    {
-        let machine = format!("{MACHINES}{name}");
-        let known = records::json(&cluster.barn, &machine)?.zip(cluster.agents.address(name));
-        let Some((
-            (
-                KnownMachine {
-                    is_drained: false,
-                    serial,
-                    ..
-                },
-                revision,
-            ),
-            address,
-        )) = known
-        else {
-            return Ok(());
-        };
-        transaction = transaction.require(machine, revision);
-        peers.insert(name.clone(), api::Peer { address, serial });
-    }
     if !secrets.is_empty() {
         let names: Vec<String> = secrets
             .keys()
@@ -570,7 +503,6 @@ async fn start(cluster: &Cluster, ready: Start, policy: &str) -> Result<(), Barn
         hosts,
         outputs,
         token,
-        peers,
         job,
         directories,
         doubts,

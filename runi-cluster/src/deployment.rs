@@ -4,7 +4,7 @@ use crate::alerts::Webhooks;
 use crate::catalog::{self, Output};
 use crate::secrets::secret_scope;
 use runi_api::v1::action::Kind;
-use runi_api::v1::{Action, Executor, Plan, Resources, Run, StepLimits};
+use runi_api::v1::{Action, Plan, Resources, Run, StepLimits};
 use runi_catalog::Catalog;
 use runi_lang::workspace::files::{Role, Scope};
 use runi_lang::workspace::herd::{self, Herd};
@@ -138,7 +138,7 @@ impl Deployed {
     pub(crate) fn slices(&self) -> Vec<Needed> {
         self.step_resources
             .values()
-            .flat_map(|step| step.slices())
+            .copied()
             .chain([self.resources.unwrap_or_default()])
             .collect()
     }
@@ -448,22 +448,15 @@ pub(crate) fn set_limits(run: &mut Run, deployed: &Deployed, herd: Option<&Herd>
             memory,
             io,
         });
-    (run.steps, run.executors) = (Vec::new(), Vec::new());
-    for (step, needed) in &deployed.step_resources {
-        for (_, limits) in needed.slices().zip(&mut parts) {
-            match needed.executors {
-                Some(_) => run.executors.push(Executor {
-                    step: step.clone(),
-                    limits: Some(limits),
-                    agent: String::new(),
-                }),
-                None => run.steps.push(StepLimits {
-                    step: step.clone(),
-                    limits: Some(limits),
-                }),
-            }
-        }
-    }
+    run.steps = deployed
+        .step_resources
+        .keys()
+        .zip(&mut parts)
+        .map(|(step, limits)| StepLimits {
+            step: step.clone(),
+            limits: Some(limits),
+        })
+        .collect();
     run.limits = parts
         .chain(run.steps.iter().filter_map(|step| step.limits))
         .reduce(|sum, more| Resources {

@@ -33,7 +33,7 @@ const HANDSHAKE: Duration = Duration::from_secs(5);
 
 const MEMBER: &str = ".member.runi";
 const AGENT: &str = ".agent.runi";
-pub(crate) const SERIAL: &str = ".serial.runi";
+const SERIAL: &str = ".serial.runi";
 
 fn other(error: impl ToString) -> io::Error {
     io::Error::other(error.to_string())
@@ -270,18 +270,6 @@ impl Identity {
             .map_err(other)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(config)
-    }
-
-    /// For connections to other agents.
-    pub(crate) fn client_config(&self) -> io::Result<rustls::ClientConfig> {
-        let (certificates, key) = self.certified().decode()?;
-        let config = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions();
-        config
-            .map_err(other)?
-            .with_root_certificates(self.roots()?)
-            .with_client_auth_cert(certificates, key)
-            .map_err(other)
     }
 
     fn roots(&self) -> io::Result<RootCertStore> {

@@ -5,7 +5,6 @@
 //! records     what is stored under which key
 //! format      the version of files and messages
 //! identity    certificates
-//! links       encrypted connections between agents
 //! vault       encrypts secrets
 //! machines    the machines of the cluster, and how others join
 //! leave       how this machine leaves
@@ -86,7 +85,6 @@ mod identity;
 mod jobs;
 mod leave;
 mod limits;
-mod links;
 mod logins;
 mod machines;
 mod metadata;

@@ -81,7 +81,7 @@ pub struct Slice {
     pub arguments: Vec<String>,
     /// The steps of the run that have slices of their own, by name.
     #[serde(default)]
-    pub steps: BTreeMap<String, Vec<StepSocket>>,
+    pub steps: BTreeMap<String, StepSocket>,
     /// What the scenarios whose outputs it reads have written last.
     #[serde(default)]
     pub written: Vec<String>,

@@ -6,9 +6,9 @@ use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use runi_agent::{Agent, Connections, DataDirectory, Link};
+use runi_agent::{Agent, Connections, DataDirectory};
 use runi_api::Invitation;
-use runi_api::v1::{Certificate, Peer, Resources};
+use runi_api::v1::{Certificate, Resources};
 use runi_cluster::{
     Identity, is_leaving, join_as_agent, occupy, remember_members, store_certificate,
 };
@@ -17,12 +17,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::Channel;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`runi cluster token --agent` on another machine prints the token, which is only needed for the first start.\n\nExamples:\n  runi agent --join runi-join-eyJhZGR… --data finance=/srv/finance\n  runi agent --data /srv/data --label zone=eu --taint gpu\n  runi agent --data /srv/data --executors 10.0.0.7:7412"
+    after_help = "`runi cluster token --agent` on another machine prints the token, which is only needed for the first start.\n\nExamples:\n  runi agent --join runi-join-eyJhZGR… --data finance=/srv/finance\n  runi agent --data /srv/data --label zone=eu --taint gpu"
 )]
 pub(crate) struct AgentArgs {
     #[command(flatten)]
@@ -46,9 +45,6 @@ pub(crate) struct MachineArgs {
     /// Keep runs away, unless their herd has this word in `[isolation] tolerates`
     #[arg(long = "taint", value_name = "WORD", value_parser = NonEmptyStringValueParser::new())]
     pub taints: Vec<String>,
-    /// Listen at this address of this machine, and compute parts of large steps for runs on other machines
-    #[arg(long, value_name = "HOST:PORT")]
-    pub executors: Option<String>,
 }
 
 /// Which machine of the cluster this is.
@@ -187,51 +183,8 @@ impl MachineArgs {
         for problem in agent.unenforced() {
             shell.warn(problem);
         }
-        if let Some(address) = &self.executors {
-            let (listener, address) = listen_for_agents(address)?;
-            shell.status(
-                Tone::Note,
-                "Listening",
-                &format!("for the executors of other machines at {address}"),
-            );
-            agent.listen(listener, address);
-        }
         Ok(agent)
     }
-}
-
-/// Also returns the address for other machines, with the port that the system has chosen for 0.
-fn listen_for_agents(address: &str) -> Result<(TcpListener, String), CommandError> {
-    const HINT: &str = "name an address of this machine that the others can reach, such as `--executors 10.0.0.7:7412`";
-    if !cfg!(target_os = "linux") {
-        return Err(CommandError::usage(
-            "`--executors` needs Linux, because other systems cannot isolate executors",
-        ));
-    }
-    let Some((host, _)) = address
-        .rsplit_once(':')
-        .filter(|(_, port)| port.parse::<u16>().is_ok())
-    else {
-        return Err(
-            CommandError::usage(format!("`--executors`: `{address}` has no port")).hint(HINT),
-        );
-    };
-    let failed = |error: std::io::Error| {
-        CommandError::environment(format!("cannot listen at `{address}`: {error}")).hint(HINT)
-    };
-    let listener = std::net::TcpListener::bind(address).map_err(failed)?;
-    let bound = listener.local_addr().map_err(failed)?;
-    if bound.ip().is_unspecified() {
-        return Err(CommandError::usage(format!(
-            "`--executors`: other machines cannot connect to `{host}`"
-        ))
-        .hint(HINT));
-    }
-    listener.set_nonblocking(true).map_err(failed)?;
-    Ok((
-        TcpListener::from_std(listener).map_err(failed)?,
-        format!("{host}:{}", bound.port()),
-    ))
 }
 
 /// The members of the cluster, as the files of this machine know them.
@@ -268,17 +221,6 @@ impl Connections for Known {
         let renewed = self.identity().renewed(certificate);
         *self.identity() = Arc::new(renewed);
         true
-    }
-
-    async fn call_agent(&self, peer: &Peer) -> std::io::Result<Box<dyn Link>> {
-        let identity = Arc::clone(&self.identity());
-        Ok(Box::new(identity.call_agent(peer).await?))
-    }
-
-    async fn accept_agent(&self, stream: TcpStream) -> std::io::Result<(Box<dyn Link>, String)> {
-        let identity = Arc::clone(&self.identity());
-        let (link, serial) = identity.accept_agent(stream).await?;
-        Ok((Box::new(link), serial))
     }
 }
 

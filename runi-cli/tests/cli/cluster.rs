@@ -13,8 +13,6 @@ mod drift;
 #[cfg(target_os = "linux")]
 mod ends;
 #[cfg(target_os = "linux")]
-mod executors;
-#[cfg(target_os = "linux")]
 mod gate;
 mod gitops;
 #[cfg(target_os = "linux")]

@@ -3,7 +3,6 @@
 use super::caller;
 use crate::barn::{Entry, Transaction};
 use crate::cluster::Cluster;
-use crate::identity::Owner;
 use crate::metadata;
 use crate::records::{self, log_prefix};
 use crate::runs::{change, lose};
@@ -140,41 +139,6 @@ impl api::agents_server::Agents for AgentsService {
         Ok(Response::new(api::UploadArtifactRequest { archive }))
     }
 
-    async fn get_executor(
-        &self,
-        request: Request<api::GetExecutorRequest>,
-    ) -> Result<Response<Run>, Status> {
-        let name = agent(&request)?;
-        let api::GetExecutorRequest {
-            run,
-            attempt,
-            executor,
-            asked_by,
-        } = request.into_inner();
-        self.0.barn.catch_up().await?;
-        let is_asked = |run: &Run| {
-            let owner = Owner {
-                machine: Some(run.agent.clone()),
-                serial: asked_by.clone(),
-                ..Owner::default()
-            };
-            let is_here = run
-                .executors
-                .get(executor as usize)
-                .is_some_and(|executor| executor.agent == name);
-            run.state() == State::Running
-                && run.attempt == attempt
-                && is_here
-                && self.0.is_known(&owner)
-        };
-        let run = records::run(&self.0.barn, &run)?
-            .map(|(run, _)| run)
-            .filter(is_asked);
-        run.map(Response::new).ok_or_else(|| {
-            Status::failed_precondition("the cluster has not placed such an executor on this agent")
-        })
-    }
-
     async fn append_log(
         &self,
         request: Request<api::AppendLogRequest>,
@@ -258,8 +222,6 @@ impl api::agents_server::Agents for AgentsService {
             usage,
             work,
             examples,
-            is_lost,
-            lost_agent,
             output,
         } = request.into_inner();
         let usage = usage.unwrap_or_default();
@@ -293,7 +255,6 @@ impl api::agents_server::Agents for AgentsService {
                 State::Succeeded => Cause::Success,
                 State::Cancelled if was_stopped => Cause::Lost,
                 State::Cancelled => Cause::Cancelled,
-                _ if is_lost => Cause::Lost,
                 _ => Cause::named(&usage.cause),
             };
             end_attempt(
@@ -305,16 +266,6 @@ impl api::agents_server::Agents for AgentsService {
             );
             if was_stopped {
                 lose(&mut run, &format!("the agent `{name}` was stopped"));
-            } else if is_lost {
-                if run
-                    .executors
-                    .iter()
-                    .any(|executor| executor.agent == lost_agent)
-                    && !run.lost_agents.contains(&lost_agent)
-                {
-                    run.lost_agents.push(lost_agent.clone());
-                }
-                lose(&mut run, &reason);
             } else {
                 change(&mut run, state, reason.clone());
             }

@@ -51,7 +51,7 @@ impl Need {
         }
         if !node.is_reachable {
             return Some(
-                "has no room for all executors, and was started without `--executors`".to_owned(),
+                "has no room for all executors, and is not reachable from other agents".to_owned(),
             );
         }
         let all = [own, &vec![node; max.min(self.request.executors.len() + 1)]].concat();
@@ -88,11 +88,6 @@ pub(super) fn variables(need: Option<&Need>) -> Vec<(&'static str, String)> {
     vec![
         ("RUNI_CORES", cpu_milli.div_ceil(1000).to_string()),
         ("RUNI_MEMORY_MB", memory.div_ceil(1 << 20).to_string()),
-        (
-            "RUNI_EXECUTOR_COUNT",
-            need.map_or(0, |need| need.request.executors.len())
-                .to_string(),
-        ),
         (
             "RUNI_HERD",
             need.map(|need| need.request.herd.clone())

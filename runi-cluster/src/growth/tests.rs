@@ -62,7 +62,7 @@ fn a_run_with_executors_gets_machines_if_enough_of_them_can_take_it() {
     assert_eq!(need.obstacle(&node(9000, false), &[], 1), None);
     for (node, max, reason) in [
         (node(2000, true), 9, "too small"),
-        (node(4000, false), 9, "--executors"),
+        (node(4000, false), 9, "not reachable"),
         (node(4000, true), 2, "--max-added"),
     ] {
         assert!(

@@ -124,9 +124,7 @@ impl Share {
                     .map(|node| &node.name),
                 ", ",
             );
-            format!(
-                "waits for agents that accept executors: start {names} with `--executors HOST:PORT`"
-            )
+            format!("waits for agents that accept executors: other agents cannot reach {names}")
         } else {
             format!(
                 "waits for more or larger agents: with its executors, it needs {}",

@@ -181,8 +181,7 @@ fn executors_go_to_different_agents_that_others_can_reach() {
         "runs on `a`, with executors on `a`"
     );
     assert!(
-        decide(3000, &herd, &[node("a", "eu"), node("b", "eu")])
-            .contains("start `a`, `b` with `--executors HOST:PORT`")
+        decide(3000, &herd, &[node("a", "eu"), node("b", "eu")]).contains("cannot reach `a`, `b`")
     );
     assert!(
         decide(4001, &herd, &nodes)

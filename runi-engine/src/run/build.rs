@@ -10,7 +10,7 @@ use super::position::Start;
 use super::query::QueryPlan;
 use super::since::Greatest;
 use super::sink_stage::{CompiledRoute, SinkStage};
-use super::slices::{RemoteQuery, spread};
+use super::slices::RemoteQuery;
 use super::step_stage::StepStage;
 use super::tree::{BufferedContract, NodeStage, ReferenceCollector, Tree};
 use super::unstorable::Unstorable;
@@ -352,19 +352,8 @@ impl Builder<'_> {
                 Arc::new(feed.table(name, self.workers, self.row_estimates.get(view).copied())),
             ));
         }
-        let (plan, remote) = match spread(
-            self.session,
-            self.context.remotes(&node.name),
-            query,
-            &tables,
-            self.workers,
-        )? {
-            Some(plan) => (plan, None),
-            None => (
-                QueryPlan::new(self.session, &node.name, query, &tables)?,
-                self.context.remote(&node.name),
-            ),
-        };
+        let plan = QueryPlan::new(self.session, &node.name, query, &tables)?;
+        let remote = self.context.remote(&node.name);
         for (at, (name, view)) in query.views.iter().enumerate() {
             let Some(feed) = self.compiled.feeds.get_mut(view) else {
                 continue;

@@ -39,7 +39,7 @@ pub(crate) struct RunContext {
     pub(crate) root: PathBuf,
     pub(crate) spool_dir: PathBuf,
     pub(crate) evaluation: Evaluation,
-    pub(crate) slices: BTreeMap<String, Vec<StepSlice>>,
+    pub(crate) slices: BTreeMap<String, StepSlice>,
     pub(crate) mask_keys: MaskKeys,
     pub(crate) raw_quarantine: bool,
     pub(crate) examples: Arc<Examples>,
@@ -68,22 +68,11 @@ impl RunContext {
 
     /// `None` if this process computes the step.
     pub(crate) fn remote(&self, step: &str) -> Option<Remote> {
-        self.remotes(step).into_iter().next()
-    }
-
-    /// All slices of a step.
-    pub(crate) fn remotes(&self, step: &str) -> Vec<Remote> {
-        let remote = |slice: &StepSlice| Remote {
+        Some(Remote {
             step: step.to_owned(),
-            slice: slice.clone(),
+            slice: self.slices.get(step)?.clone(),
             evaluation: self.evaluation.clone(),
-        };
-        self.slices
-            .get(step)
-            .into_iter()
-            .flatten()
-            .map(remote)
-            .collect()
+        })
     }
 
     pub(crate) fn quarantine(&self) -> QuarantineBuilder {

@@ -111,10 +111,7 @@ impl FeedTable {
         }
     }
 
-    pub(crate) fn operator(
-        &self,
-        projection: Option<&Vec<usize>>,
-    ) -> DfResult<Arc<dyn ExecutionPlan>> {
+    fn operator(&self, projection: Option<&Vec<usize>>) -> DfResult<Arc<dyn ExecutionPlan>> {
         let schema = match projection {
             Some(columns) => Arc::new(self.schema.project(columns)?),
             None => Arc::clone(&self.schema),
@@ -268,7 +265,7 @@ impl ExecutionPlan for FeedExec {
     }
 }
 
-pub(crate) fn estimate(schema: &SchemaRef, rows: Option<usize>) -> Arc<Statistics> {
+fn estimate(schema: &SchemaRef, rows: Option<usize>) -> Arc<Statistics> {
     let mut statistics = Statistics::new_unknown(schema);
     if let Some(rows) = rows {
         statistics.num_rows = Precision::Inexact(rows);

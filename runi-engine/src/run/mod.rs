@@ -111,8 +111,8 @@ pub struct RunOptions {
     /// A source with keys waits in memory until all of its rows were read. If it is larger than this size in bytes, or needs more than twice
     /// as much memory, its keys are read first.
     pub buffer_bytes: u64,
-    /// The steps that other processes compute, by the names of their nodes. Several processes share the work of a `select`.
-    pub slices: BTreeMap<String, Vec<StepSlice>>,
+    /// The steps that other processes compute, by the names of their nodes.
+    pub slices: BTreeMap<String, StepSlice>,
     pub secrets: SecretOrigins,
     /// Set this to true to stop the run.
     pub interrupt: Arc<AtomicBool>,

@@ -1,7 +1,6 @@
 //! The plan of a `select`.
 
 use super::feed::FeedExec;
-use super::slices::failure_of_executor;
 use crate::error::EngineError;
 use crate::sql::{LoadedInput, QuerySession, Wrapped, leave_out};
 use arrow::array::RecordBatch;
@@ -45,19 +44,6 @@ impl QueryPlan {
         query: &QueryNode,
         views: &[(String, Arc<dyn TableProvider>)],
     ) -> Result<Self, EngineError> {
-        Self::with_operators(session, stage, query, views, |logical| {
-            session.create_operators(logical)
-        })
-    }
-
-    /// The same with other operators than those of the session.
-    pub(crate) fn with_operators(
-        session: &QuerySession,
-        stage: &str,
-        query: &QueryNode,
-        views: &[(String, Arc<dyn TableProvider>)],
-        create: impl FnOnce(&LogicalPlan) -> Result<Arc<dyn ExecutionPlan>, DataFusionError>,
-    ) -> Result<Self, EngineError> {
         let failed = |error: DataFusionError| QuerySession::failure(stage, &error);
         let frame = session.plan(&query.sql, &query.bindings, views)?;
         let schema = Arc::clone(frame.schema().inner());
@@ -77,7 +63,7 @@ impl QueryPlan {
             Ok(TreeNodeRecursion::Continue)
         });
         walked.map_err(failed)?;
-        let plan = create(&logical).map_err(failed)?;
+        let plan = session.create_operators(&logical).map_err(failed)?;
         let mut scans = BTreeMap::new();
         count_scans(&plan, 1, &mut scans);
         reads.extend(scans);
@@ -139,10 +125,7 @@ impl QueryPlan {
         let explained = |batches: SendableRecordBatchStream| {
             let stage = stage.to_owned();
             batches
-                .map_err(move |error| {
-                    failure_of_executor(&stage, &error)
-                        .unwrap_or_else(|| QuerySession::failure(&stage, &error))
-                })
+                .map_err(move |error| QuerySession::failure(&stage, &error))
                 .boxed()
         };
         Ok(start()

@@ -4,7 +4,6 @@
 //! same SQL at every use of a reusable step.
 
 use super::analysis::canonical::{canonical_expr, canonical_query, canonical_rows};
-use super::analysis::keys::keys;
 use super::check::assertion::type_assertion;
 use super::check::expr::{RowInput, type_expr};
 use super::check::query::{plan_query, type_query};
@@ -13,14 +12,12 @@ use super::execution::evaluate::{self, CompiledExpr, Evaluation};
 use super::functions::registry::Functions;
 use super::parser::nesting::with_stack;
 use super::parser::text::SqlText;
-use super::planner::{View, optimize};
-use super::rewrite::memberships::rewrite_memberships;
+use super::planner::View;
 use super::rewrite::small_groups::{leave_out, members};
 use super::types;
 use crate::error::EngineError;
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
 use runi_model::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
@@ -299,14 +296,6 @@ impl SqlEngine for DataFusionEngine {
                     .trim_start_matches("Error during planning: ")
                     .to_owned()
             })
-    }
-
-    fn has_keys(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<bool> {
-        let plan = self.plan(sql, views, bindings).ok()?;
-        with_stack(|| {
-            let plan = optimize(rewrite_memberships(plan).ok()?, &self.functions).ok()?;
-            plan.exists(|operator| Ok(keys(operator)?.is_some())).ok()
-        })
     }
 
     fn flow(

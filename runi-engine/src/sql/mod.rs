@@ -3,7 +3,7 @@
 //! ```text
 //! parser      Parses SQL, binds its parameters, and writes it in the form that DataFusion reads correctly.
 //! check       Type checks, with errors at their exact place.
-//! analysis    What is known about expressions and plans: nulls, failures, keys, lineage, and normal forms.
+//! analysis    What is known about expressions and plans: nulls, failures, lineage, and normal forms.
 //! rewrite     Changes logical plans that DataFusion would reject, or answer wrongly.
 //! functions   Scalar functions, their memory limits, and the list of all functions.
 //! aggregates  Aggregates and moving windows without wrong results.
@@ -26,7 +26,6 @@ mod parser;
 mod planner;
 mod rewrite;
 
-pub(crate) use analysis::keys::keys;
 pub use check::assertion::eval_assertion;
 pub use check::trial::TRIAL;
 pub use engine::DataFusionEngine;

@@ -18,7 +18,7 @@
 //! stream_updates    whether the sinks can replace the rows of a window, for `late=update`
 //! followers         what a stream needs to follow a table of PostgreSQL
 //! rows, query       row-level steps, `select` steps
-//! executors         whether executors can share a step
+//! executors         `@resources(executors=…)`
 //! resolve           which definition a step refers to, and its arguments
 //! inline            a reusable step as a node of a pipeline
 //! interval          scenarios that work by hour, day or month

@@ -211,10 +211,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 .as_ref()
                 .map(|own| own.value)
                 .unwrap_or_default();
-            let slices: Vec<Resources> = steps()
-                .flat_map(|step| step.value.slices())
-                .chain([own])
-                .collect();
+            let slices: Vec<Resources> = steps().map(|step| step.value).chain([own]).collect();
             let cpu = Resources::divide_cpu(&slices, herd.quotas.cpu_milli);
             for (resource, parts) in [
                 ("cpu", cpu),

@@ -99,7 +99,7 @@ impl ScenarioChecker<'_, '_> {
             ));
         }
         if !is_broken {
-            super::executors::check(self.ctx, step, &kind, &self.views);
+            super::executors::check(self.ctx, step, &kind);
         }
         if !step.releases.is_empty() {
             let mut inherited = Choices::default();

@@ -498,9 +498,9 @@ fn only_a_select_has_executors() {
         "  @step(name=A)\n    @do id = id + 1\n",
         "  @step(name=A)\n    @do select distinct id from input\n",
     );
-    assert_problems(&format!("{select}  @resources(executors=32)"), &[]);
+    assert_problems(&format!("{select}  @resources(executors=32)"), &["W1340"]);
     let sort = "  @step(name=A)\n    @do select * from input order by id\n";
-    assert_problems(&format!("{sort}  @resources(executors=1)"), &[]);
+    assert_problems(&format!("{sort}  @resources(executors=1)"), &["W1340"]);
     assert_problems(&format!("{sort}  @resources(executors=2)"), &["W1340"]);
     for (lines, help) in [
         (format!("{rows}  @resources(executors=2)"), "more cores"),
@@ -530,8 +530,8 @@ fn all_slices_of_a_run_fit_into_the_quotas_together() {
         ("cpu=2", "cpu=3", false),
         ("memory=1GiB", "cpu=4", false),
         ("memory=1GiB", "cpu=3.5", true),
-        ("cpu=1", "cpu=1, executors=3", true),
-        ("cpu=1", "cpu=1, executors=4", false),
+        ("cpu=1", "cpu=3, executors=4", true),
+        ("cpu=1", "cpu=4, executors=4", false),
     ] {
         let feature = format!(
             "Feature: F\n\n@herd(h)\nScenario: S\n  @source(type=csv, path=\"c.csv\") as c\n  @resources({own})\n  \

@@ -14,8 +14,8 @@ codes! {
     UNKNOWN_ZONE = "E1312", "unknown-zone", Error;
     /// `after=inputs` on a scenario that reads nothing that another one writes.
     NO_WRITER = "E1313", "no-writer", Error;
-    /// A step has executors, but no join, group or window that they can share.
-    IDLE_EXECUTORS = "W1340", "idle-executors", Warning;
+    /// A step requests executors, which the embedded engine does not use.
+    UNUSED_EXECUTORS = "W1340", "unused-executors", Warning;
 }
 
 #[must_use]
@@ -68,8 +68,12 @@ pub fn no_writer(place: Place, scenario: &str) -> Diagnostic {
 }
 
 #[must_use]
-pub fn idle_executors(place: Place, step: &str) -> Diagnostic {
-    Diagnostic::new(&IDLE_EXECUTORS, place, format!("executors cannot share the work of the step `{step}`"))
-        .with_label("one of them computes everything, and the others are idle")
-        .with_help("they share a join with `=`, a `group by` or a `partition by`; otherwise remove `executors=`, and raise `memory=`")
+pub fn unused_executors(place: Place, step: &str) -> Diagnostic {
+    Diagnostic::new(
+        &UNUSED_EXECUTORS,
+        place,
+        format!("`executors=` has no effect on step `{step}`"),
+    )
+    .with_label("this step runs on one node, in the embedded engine")
+    .with_help("remove `executors=`, and size `cpu=` and `memory=` for the whole step")
 }

@@ -14,7 +14,7 @@ pub struct Resources {
     /// Of the runs of a herd that wait, those with the highest priority start first.
     #[serde(default, skip_serializing_if = "Priority::is_normal")]
     pub priority: Priority,
-    /// The number of slices that compute a `select` together. They can be on other machines, and the amounts are for each of them.
+    /// The requested number of executors. The embedded engine runs the step in one slice (W1340).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub executors: Option<usize>,
 }
@@ -49,13 +49,8 @@ const LEAST_CPU_MILLI: u64 = 10;
 const LEAST_MEMORY: u64 = 64 << 20;
 
 impl Resources {
-    /// The run needs two threads and a connection for each executor of each operator.
+    /// The largest value that `executors=` accepts.
     pub const MAX_EXECUTORS: usize = 32;
-
-    /// The same for each slice of a step.
-    pub fn slices(self) -> impl Iterator<Item = Self> {
-        std::iter::repeat_n(self, self.executors.unwrap_or(1))
-    }
 
     /// The thousandths of a core for each slice of a run. `None` if they do not fit into the quota together.
     #[must_use]

@@ -246,9 +246,6 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
         floor: &MinGroup,
     ) -> Result<Vec<ColumnRef>, String>;
 
-    /// Whether a `select` has a join, groups or a window whose rows executors can divide by a key. `None` if it has errors.
-    fn has_keys(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<bool>;
-
     /// Checks that a `select` without errors gives the same rows in the batches of a stream as in one batch.
     ///
     /// # Errors

@@ -3,20 +3,13 @@
 //! That process is a function from rows to rows. The run still reads all sources, counts all rows and writes all outputs, so the process
 //! needs no data, no network and no secret. Each connection begins with a [`Task`](wire::Task), and the process forgets it at its end.
 //! See `docs/adr/0049-a-step-in-a-slice-is-a-function.md`.
-//!
-//! A `select` can have several such processes, its executors. See `docs/adr/0062-executors-share-rows-by-key.md`.
 
-mod exchange;
-mod keyed;
 mod query;
 mod rows;
-mod spread;
 mod wire;
 
-pub(crate) use exchange::failure_of_executor;
 pub(crate) use query::RemoteQuery;
 pub(crate) use rows::RemoteRows;
-pub(crate) use spread::spread;
 
 use crate::error::EngineError;
 use crate::plugin::PluginCalls;
@@ -126,9 +119,6 @@ pub fn serve_step(connection: &Connection, directory: &Path) {
             Work::Rows(node) => rows::serve(connection, node, &inputs, evaluation),
             Work::Query(work) => {
                 query::serve(connection, &task, work, &inputs, &evaluation, directory)
-            }
-            Work::Part(work) => {
-                spread::serve(connection, &task, work, &inputs, &evaluation, directory)
             }
         }
     };

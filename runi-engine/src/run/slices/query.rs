@@ -16,7 +16,6 @@ use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use futures::StreamExt;
 use futures::executor::{block_on, block_on_stream};
-use futures::future::join_all;
 use runi_model::ir::{NodeId, QueryNode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,7 +28,7 @@ use tokio::sync::{Mutex, Notify, mpsc};
 use tokio::task::JoinSet;
 
 /// The number of batches of the result that can wait on each side.
-pub(super) const DEPTH: usize = 2;
+const DEPTH: usize = 2;
 
 #[derive(Serialize, Deserialize)]
 enum Answer {
@@ -50,7 +49,7 @@ pub(crate) struct RemoteQuery {
 }
 
 /// Closes a connection that several threads use, so that neither they nor the other end wait for it.
-pub(super) struct Closing<C: Deref<Target = Connection>>(pub C);
+struct Closing<C: Deref<Target = Connection>>(pub C);
 
 impl<C: Deref<Target = Connection>> Drop for Closing<C> {
     fn drop(&mut self) {
@@ -156,7 +155,7 @@ impl RemoteQuery {
     }
 }
 
-pub(super) fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), EngineError> {
+fn spawn(work: impl FnOnce() + Send + 'static) -> Result<(), EngineError> {
     std::thread::Builder::new()
         .name("slice".to_owned())
         .spawn(work)
@@ -186,7 +185,7 @@ fn send_views(
 }
 
 /// Returns the number of groups that `@min_group` has left out. `pass_on` says whether more rows are needed.
-pub(super) fn receive_result(
+fn receive_result(
     remote: &Remote,
     connection: &Connection,
     schema: &SchemaRef,
@@ -253,21 +252,10 @@ pub(super) fn serve(
             .map(|(name, _)| plan.reads(name))
             .sum();
     }
-    compute(
-        connection,
-        &task.step,
-        plan,
-        feeds,
-        Sizes {
-            workers: work.workers,
-            row_bytes: Some(work.row_bytes),
-            batch_rows: work.batch_rows,
-        },
-        directory,
-    )
+    compute(connection, &task.step, plan, feeds, work, directory)
 }
 
-pub(super) fn session(
+fn session(
     task: &Task,
     workers: usize,
     batch_rows: usize,
@@ -283,26 +271,21 @@ pub(super) fn session(
     QuerySession::for_run(evaluation, &limits)
 }
 
-pub(super) struct Sizes {
-    pub workers: usize,
-    /// `None` if the run does not know it.
-    pub row_bytes: Option<usize>,
-    pub batch_rows: usize,
-}
-
 /// Receives the rows of `feeds` in their order, and sends the result.
-pub(super) fn compute(
+fn compute(
     connection: &Connection,
     step: &str,
     plan: QueryPlan,
     mut feeds: Vec<FeedWriter>,
-    Sizes {
+    work: &QueryWork,
+    directory: &Path,
+) -> Result<(), EngineError> {
+    let QueryWork {
         workers,
         row_bytes,
         batch_rows,
-    }: Sizes,
-    directory: &Path,
-) -> Result<(), EngineError> {
+        ..
+    } = *work;
     let streamed = feeds.pop_if(|feed| feed.reads == 1);
     for feed in &feeds {
         feed.spool(directory)?;
@@ -330,17 +313,8 @@ pub(super) fn compute(
         std::thread::Builder::new()
             .spawn_scoped(scope, listen)
             .map_err(EngineError::engine("cannot start a thread"))?;
-        let answer = async {
-            let row_bytes = match row_bytes {
-                Some(known) => known,
-                None => join_all(feeds.iter().chain(&streamed).map(FeedWriter::row_bytes))
-                    .await
-                    .into_iter()
-                    .max()
-                    .unwrap_or(0),
-            };
-            send_result(connection, plan.execute(step, row_bytes, batch_rows)?).await
-        };
+        let answer =
+            async { send_result(connection, plan.execute(step, row_bytes, batch_rows)?).await };
         let result = runtime.block_on(async {
             tokio::select! {
                 result = answer => result,

@@ -57,9 +57,7 @@ impl Work {
     fn bindings(&mut self) -> &mut Bindings {
         match self {
             Self::Rows(rows) => &mut rows.bindings,
-            Self::Query(QueryWork { query, .. }) | Self::Part(PartWork { query, .. }) => {
-                &mut query.bindings
-            }
+            Self::Query(QueryWork { query, .. }) => &mut query.bindings,
         }
     }
 
@@ -83,7 +81,6 @@ impl Work {
 pub(super) enum Work {
     Rows(RowsNode),
     Query(QueryWork),
-    Part(PartWork),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,27 +93,11 @@ pub(super) struct QueryWork {
     pub batch_rows: usize,
 }
 
-/// One operator of a `select`, for some of its keys. The task has a batch without rows for each view of the query.
-#[derive(Serialize, Deserialize)]
-pub(super) struct PartWork {
-    pub query: QueryNode,
-    /// The digest of the plan that the run has made.
-    pub plan: String,
-    /// The number of the operator among those that have keys.
-    pub operator: usize,
-    /// Its inputs in the order in which the run sends them, each with the estimated number of its rows.
-    pub inputs: Vec<(usize, Option<usize>)>,
-    pub workers: usize,
-    pub batch_rows: usize,
-}
-
 /// An error of a step, which keeps its code.
-#[derive(Debug, Clone, Serialize, Deserialize, thiserror::Error)]
-#[error("a step has failed")]
+#[derive(Serialize, Deserialize)]
 pub(super) enum Failure {
     Query(String),
     OutOfMemory(String),
-    Lost(String),
     Plugin(Box<PluginError>),
     Other(String),
 }
@@ -126,7 +107,6 @@ impl Failure {
         match error {
             EngineError::Query { message, .. } => Self::Query(message),
             EngineError::OutOfMemory { details, .. } => Self::OutOfMemory(details),
-            EngineError::SliceLost { source, .. } => Self::Lost(source.to_string()),
             EngineError::Plugin { error, .. } => Self::Plugin(error),
             other => Self::Other(other.to_string()),
         }
@@ -137,10 +117,6 @@ impl Failure {
         match self {
             Self::Query(message) => EngineError::Query { stage, message },
             Self::OutOfMemory(details) => EngineError::OutOfMemory { stage, details },
-            Self::Lost(cause) => EngineError::SliceLost {
-                stage,
-                source: io::Error::other(cause),
-            },
             Self::Plugin(error) => EngineError::Plugin {
                 reading: None,
                 error,

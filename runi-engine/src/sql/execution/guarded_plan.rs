@@ -31,7 +31,7 @@ impl QueryPlanner for GuardingPlanner {
     }
 }
 
-pub(super) fn guarded(plan: LogicalPlan) -> Result<LogicalPlan> {
+fn guarded(plan: LogicalPlan) -> Result<LogicalPlan> {
     // The optimizer and the guards change which columns can be null, also for the plans above.
     recompute_schemas(rewrite_expressions(plan, guard_conditions)?)
 }

@@ -1,7 +1,7 @@
 //! Runs `select`s: each run has one session, with its clock and its limits.
 
 use super::evaluate::{Evaluation, RunClock, evaluation_message, plugin_error};
-use super::guarded_plan::{GuardingPlanner, guarded};
+use super::guarded_plan::GuardingPlanner;
 use super::joins::physical_rules;
 use super::pool::RunPool;
 use super::spills::SealedSpills;
@@ -32,7 +32,6 @@ use datafusion::execution::{SessionStateBuilder, TaskContext};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::physical_plan::ExecutionPlan;
-use datafusion::physical_planner::{DefaultPhysicalPlanner, ExtensionPlanner, PhysicalPlanner};
 use datafusion::prelude::SessionConfig;
 use futures::executor::block_on;
 use runi_model::sql::Bindings;
@@ -187,30 +186,6 @@ impl QuerySession {
         plan: &LogicalPlan,
     ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
         planning(|| block_on(self.state.create_physical_plan(plan)))
-    }
-
-    /// The same, but `change` can put nodes of its own into the optimized plan, and returns what creates their operators. The plan that it gets
-    /// is the same in each session.
-    pub(crate) fn create_changed_operators(
-        &self,
-        plan: &LogicalPlan,
-        change: impl FnOnce(
-            LogicalPlan,
-        ) -> Result<
-            (LogicalPlan, Arc<dyn ExtensionPlanner + Send + Sync>),
-            DataFusionError,
-        >,
-    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
-        let mut state = self.state.clone();
-        // Otherwise, the names that the optimizer invents would depend on earlier plans.
-        state.execution_props_mut().alias_generator = Arc::default();
-        planning(|| {
-            let (plan, planner) = change(guarded(state.optimize(plan)?)?)?;
-            block_on(
-                DefaultPhysicalPlanner::with_extension_planners(vec![planner])
-                    .create_physical_plan(&plan, &state),
-            )
-        })
     }
 
     /// Plans a `select` that reads the given tables. The query runs when the returned frame is executed with `execute_stream` or

@@ -78,10 +78,6 @@ impl SqlEngine for Holey {
         DataFusionEngine::shared().check_min_group(sql, views, bindings, floor)
     }
 
-    fn has_keys(&self, sql: &str, views: &[(String, Schema)], bindings: &Bindings) -> Option<bool> {
-        DataFusionEngine::shared().has_keys(sql, views, bindings)
-    }
-
     fn assertion(
         &self,
         sql: &str,

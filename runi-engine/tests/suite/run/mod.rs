@@ -3,8 +3,6 @@
 mod alerts;
 mod batches;
 mod bounds;
-#[cfg(unix)]
-mod executors;
 mod faults;
 #[cfg(unix)]
 mod graphs;

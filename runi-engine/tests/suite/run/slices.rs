@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 
 /// Each connection gets a thread with `serve`.
-pub(super) fn in_slices(
+fn in_slices(
     fixture: &Fixture,
     pipeline: &Pipeline,
     serve: impl Fn(Connection) + Send + Sync + 'static,
@@ -34,13 +34,13 @@ pub(super) fn in_slices(
         .filter(|node| !matches!(node.kind, NodeKind::Source(_)));
     RunOptions {
         slices: steps
-            .map(|node| (node.name.clone(), vec![slice.clone()]))
+            .map(|node| (node.name.clone(), slice.clone()))
             .collect(),
         ..RunOptions::new(fixture.root())
     }
 }
 
-pub(super) fn serve(connection: Connection) {
+fn serve(connection: Connection) {
     serve_step(&connection, &std::env::temp_dir());
 }
 
@@ -180,7 +180,6 @@ fn errors_of_a_slice_keep_their_codes() {
         options
             .slices
             .values_mut()
-            .flatten()
             .for_each(|slice| slice.memory_limit = memory);
         let error = run(
             pipeline,
@@ -290,7 +289,6 @@ fn values_may_be_as_large_as_in_the_run() {
         options
             .slices
             .values_mut()
-            .flatten()
             .for_each(|slice| slice.memory_limit = 32 << 20);
         assert_eq!(
             stage(&run(pipeline, &options).record, "Step").passed,
@@ -298,4 +296,24 @@ fn values_may_be_as_large_as_in_the_run() {
             "{step}"
         );
     }
+}
+
+#[test]
+fn a_slice_gets_its_own_number_of_threads() {
+    let fixture = scenario("  @step(name=Step)\n    @do select distinct part from rows");
+    let pipeline = &fixture.pipelines()[0];
+    let (received, tasks) = mpsc::channel();
+    let mut options = in_slices(&fixture, pipeline, move |mut to_run| {
+        let mut length = [0; 8];
+        to_run.read_exact(&mut length).unwrap();
+        let task: Value = serde_json::from_reader(to_run.take(u64::from_le_bytes(length))).unwrap();
+        let _ = received.send(task);
+    });
+    options.workers = Some(1);
+    for slice in options.slices.values_mut() {
+        slice.workers = Some(5);
+    }
+
+    assert!(run(pipeline, &options).error.is_some());
+    assert_eq!(tasks.recv().unwrap()["work"]["Query"]["workers"], 5);
 }

@@ -23,7 +23,7 @@ const WITHOUT_EXAMPLES: &[(&str, &str)] = &[
 fn is_run_time(code: &str) -> bool {
     let is_of_compiler = code.starts_with("E131")
         || [
-            diagnostics::cluster::IDLE_EXECUTORS.id,
+            diagnostics::cluster::UNUSED_EXECUTORS.id,
             diagnostics::plugins::INVALID_PLUGIN.id,
         ]
         .contains(&code);
