@@ -1,13 +1,13 @@
 #!/bin/sh
-# Installs the newest release of runi:
+# Installs the newest release of runi from a GitHub repository:
 #
-#   curl -fsSL https://raw.githubusercontent.com/runink-org/runi/main/packaging/install.sh | sh
+#   RUNI_REPOSITORY=OWNER/NAME sh packaging/install.sh
 #
 # RUNI_VERSION selects a release, such as v0.1.0, and RUNI_BIN the directory (default: ~/.local/bin).
 set -eu
 
 main() {
-  releases="${RUNI_RELEASES:-https://github.com/runink-org/runi/releases}"
+  releases="${RUNI_RELEASES:-https://github.com/${RUNI_REPOSITORY:?set it to the OWNER/NAME of the repository with the release}/releases}"
   if [ -n "${RUNI_VERSION:-}" ]; then
     from="$releases/download/$RUNI_VERSION"
   else

@@ -7,6 +7,7 @@ import base64
 import gzip
 import hashlib
 import io
+import os
 import pathlib
 import sys
 import tarfile
@@ -46,9 +47,11 @@ def wheel(binary, notices, target, compression=zipfile.ZIP_DEFLATED):
     extras = ""
     for extra, packages in EXTRAS.items():
         extras += f"Provides-Extra: {extra}\n" + "".join(f'Requires-Dist: {package}; extra == "{extra}"\n' for package in packages)
+    repository = os.environ.get("RUNI_REPOSITORY")
+    project_url = f"Project-URL: Repository, https://github.com/{repository}\n" if repository else ""
     metadata = (
         f"Metadata-Version: 2.1\nName: runi\nVersion: {version()}\nSummary: Check, test and run data pipelines\n"
-        f"License: Apache-2.0\nProject-URL: Repository, https://github.com/runink-org/runi\nRequires-Python: >=3.10\n"
+        f"License: Apache-2.0\n{project_url}Requires-Python: >=3.10\n"
         f"{extras}Classifier: Typing :: Typed\nDescription-Content-Type: text/markdown\n\n"
     )
     package = sorted([*ROOT.glob("python/runi/*.py"), ROOT / "python/runi/py.typed"])

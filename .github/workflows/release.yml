@@ -5,6 +5,9 @@ on:
     tags: ["v*"]
 permissions:
   contents: read
+env:
+  # The only source of the repository's name, for binaries, wheels and the image.
+  RUNI_REPOSITORY: ${{ github.repository }}
 jobs:
   # The tag has the version of the sources and a date in the changelog, and CI has passed for its commit.
   ready:
@@ -107,7 +110,7 @@ jobs:
       # The links of the changelog have to work on the page of the release.
       - run: |
           awk -v heading="[${TAG#v}]" '$1 == "##" { inside = $2 == heading; next } inside' CHANGELOG.md |
-            sed -E "s|\]\(([^):]+)\)|](https://github.com/$GITHUB_REPOSITORY/blob/$TAG/\1)|g" > notes.md
+            sed -E "s|\]\(([^):]+)\)|](https://github.com/$RUNI_REPOSITORY/blob/$TAG/\1)|g" > notes.md
       - run: |
           mkdir -p image/linux/amd64 image/linux/arm64
           tar -xzf dist/runi-x86_64-unknown-linux-gnu.tar.gz -C image/linux/amd64
@@ -118,6 +121,9 @@ jobs:
           subject-checksums: dist/SHA256SUMS
       # If a later step fails, this job can run again.
       - run: gh release view "$TAG" || gh release create "$TAG" --verify-tag --notes-file notes.md dist/*
+      # Image names are lower case.
+      - id: image
+        run: echo "name=ghcr.io/${RUNI_REPOSITORY,,}" >> "$GITHUB_OUTPUT"
       - uses: docker/setup-buildx-action@v3
       - uses: docker/login-action@v3
         with:
@@ -130,11 +136,13 @@ jobs:
           file: packaging/Dockerfile
           platforms: linux/amd64,linux/arm64
           push: true
-          tags: ghcr.io/runink-org/runi:${{ github.ref_name }},ghcr.io/runink-org/runi:latest
+          tags: ${{ steps.image.outputs.name }}:${{ github.ref_name }},${{ steps.image.outputs.name }}:latest
           provenance: mode=max
           sbom: true
       - run: mkdir wheels && cp dist/*.whl wheels/
       - uses: pypa/gh-action-pypi-publish@v1.13.0
+        # Set this variable once PyPI lists this workflow as a trusted publisher.
+        if: vars.PUBLISH_TO_PYPI == 'true'
         with:
           packages-dir: wheels
           skip-existing: true

@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 SHOWN_ROWS = 10
 
 
-def needs(module: str, extra: str) -> Any:
+def needs(module: str) -> Any:
     try:
         return importlib.import_module(module)
     except ModuleNotFoundError as error:
-        raise ModuleNotFoundError(f"this needs {module}: pip install 'runi[{extra}]'", name=module) from error
+        raise ModuleNotFoundError(f"this needs {module}: pip install {module}", name=module) from error
 
 
 class Rows:
@@ -49,12 +49,12 @@ class Rows:
 
     def to_pandas(self) -> pandas.DataFrame:
         """A data frame whose columns are `pandas.ArrowDtype`, so nothing is copied, and integers stay integers beside nulls."""
-        frame: pandas.DataFrame = self._table.to_pandas(types_mapper=needs("pandas", "pandas").ArrowDtype)
+        frame: pandas.DataFrame = self._table.to_pandas(types_mapper=needs("pandas").ArrowDtype)
         return frame
 
     def to_polars(self) -> polars.DataFrame:
         """A data frame over the file. Polars builds an index of its own for texts, and converts the types that it lacks."""
-        frame: polars.DataFrame = needs("polars", "polars").from_arrow(self._table, rechunk=False)
+        frame: polars.DataFrame = needs("polars").from_arrow(self._table, rechunk=False)
         return frame
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
@@ -79,7 +79,7 @@ def values(column: pyarrow.ChunkedArray) -> list[Any]:
 
 
 def read(workspace: Workspace, name: str, *, output: bool, limit: int | None, start: object | None) -> Rows:
-    arrow = needs("pyarrow", "arrow")
+    arrow = needs("pyarrow")
     command = ["show", *options(format="arrow", output=output, all=limit is None, limit=limit, start=start)]
     with tempfile.TemporaryFile() as file:
         ended = workspace.call(command, [name], file)

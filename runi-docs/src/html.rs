@@ -23,16 +23,12 @@ pub(crate) fn top(page: &Page) -> String {
     "../".repeat(page.path.matches('/').count())
 }
 
-/// A link that leaves `docs` leads to the repository, in the version of this program.
-fn target(page: &Page, link: &str) -> String {
+/// A link that leaves `docs` points to the repository. `None` if this build does not know it.
+fn target(page: &Page, link: &str) -> Option<String> {
     match link.strip_prefix(&format!("../{}", top(page))) {
-        _ if link.contains("://") => link.to_owned(),
-        Some(path) => format!(
-            "{}/blob/v{}/{path}",
-            env!("CARGO_PKG_REPOSITORY"),
-            env!("CARGO_PKG_VERSION")
-        ),
-        None => file_of(link),
+        _ if link.contains("://") => Some(link.to_owned()),
+        Some(path) => runi_model::release::file_url(path),
+        None => Some(file_of(link)),
     }
 }
 
@@ -63,9 +59,15 @@ pub(crate) fn content(page: &Page) -> Markup {
                 title,
                 id,
             }) => {
+                let Some(url) = target(page, &dest_url) else {
+                    // Keep the text without the link.
+                    let is_inside = |event: &Event<'_>| *event != Event::End(TagEnd::Link);
+                    changed.extend(events.by_ref().take_while(is_inside));
+                    continue;
+                };
                 changed.push(Event::Start(Tag::Link {
                     link_type,
-                    dest_url: target(page, &dest_url).into(),
+                    dest_url: url.into(),
                     title,
                     id,
                 }));

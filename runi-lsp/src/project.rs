@@ -131,11 +131,8 @@ impl Project {
                 message: label.message.clone(),
             })
         });
-        let page = format!(
-            "{}/blob/main/docs/errors/{}.md",
-            env!("CARGO_PKG_REPOSITORY"),
-            found.code
-        );
+        let page = runi_model::release::file_url(&format!("docs/errors/{}.md", found.code))
+            .and_then(|url| Url::parse(&url).ok());
         lsp_types::Diagnostic {
             range: lines.range(found.place.text_range().unwrap_or_default()),
             severity: Some(match found.severity {
@@ -144,7 +141,7 @@ impl Project {
                 Severity::Note => DiagnosticSeverity::INFORMATION,
             }),
             code: Some(NumberOrString::String(found.code.clone())),
-            code_description: Url::parse(&page).ok().map(|href| CodeDescription { href }),
+            code_description: page.map(|href| CodeDescription { href }),
             source: Some("runi".to_owned()),
             message,
             related_information: Some(related.collect::<Vec<_>>())

@@ -26,6 +26,7 @@ pub mod path;
 pub mod pattern;
 pub mod probe;
 pub mod record;
+pub mod release;
 pub mod scalar;
 pub mod schedule;
 pub mod schema;

@@ -21,11 +21,11 @@ pub(crate) const HASHES: &str = "hashes.json";
 pub(crate) const WORKSPACE: &str = "workspace.tar";
 
 /// The annotation with the BLAKE3 hash of `hashes.json`, in hex digits.
-pub(crate) const ROOT: &str = "dev.runi.root";
+pub(crate) const ROOT: &str = "runi.root";
 /// The annotation with the program that built the artifact.
-pub(crate) const BUILDER: &str = "dev.runi.builder";
+pub(crate) const BUILDER: &str = "runi.builder";
 /// The annotation `true` if files differed from the commit.
-pub(crate) const UNCOMMITTED: &str = "dev.runi.uncommitted";
+pub(crate) const UNCOMMITTED: &str = "runi.uncommitted";
 
 /// An entry of `contracts.json`.
 #[derive(Debug, Serialize, Deserialize)]

@@ -13,8 +13,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-const PREDICATE: &str =
-    "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#signed-outputs";
+const PREDICATE: &str = "urn:runi:attestation:outputs:v1";
 /// The maximum size of a bundle in bytes.
 const MAX_BYTES: usize = 16 << 20;
 

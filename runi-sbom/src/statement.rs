@@ -10,12 +10,9 @@ use std::collections::BTreeMap;
 const TYPE: &str = "https://in-toto.io/Statement/v1";
 pub(crate) const PROVENANCE: &str = "https://slsa.dev/provenance/v1";
 pub(crate) const TEST_RESULT: &str = "https://in-toto.io/attestation/test-result/v0.1";
-pub(crate) const CHANGES: &str =
-    "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#changes";
-const ACCEPTED: &str =
-    "https://github.com/runink-org/runi/blob/main/docs/cluster.md#applying-changes";
-const BUILD_TYPE: &str =
-    "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#provenance";
+pub(crate) const CHANGES: &str = "urn:runi:attestation:changes:v1";
+const ACCEPTED: &str = "urn:runi:attestation:accepted:v1";
+const BUILD_TYPE: &str = "urn:runi:build-type:workspace:v1";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -330,7 +330,7 @@ fn changes(artifact: &Artifact, found: &Signatures) -> Result<String, String> {
 /// The annotation of a signature with the type of its statement.
 pub(crate) const PREDICATE_TYPE: &str = "dev.sigstore.bundle.predicateType";
 /// The annotation of a signature with the name of its signer.
-const KEY: &str = "dev.runi.key";
+const KEY: &str = "runi.key";
 
 impl Artifact {
     /// The manifests of the signatures beside the artifact.

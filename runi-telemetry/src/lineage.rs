@@ -11,11 +11,7 @@ use uuid::Uuid;
 
 const SPECIFICATION: &str = "https://openlineage.io/spec";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const PRODUCER: &str = concat!(
-    env!("CARGO_PKG_REPOSITORY"),
-    "/tree/v",
-    env!("CARGO_PKG_VERSION")
-);
+const PRODUCER: &str = concat!("urn:runi:producer:", env!("CARGO_PKG_VERSION"));
 
 /// The key of a facet, and the version and the name of its schema.
 struct Facet(&'static str, &'static str, &'static str);

@@ -42,6 +42,7 @@ runs:
     - name: Install runi
       shell: bash
       env:
+        RUNI_REPOSITORY: ${{ github.action_repository }}
         RUNI_VERSION: ${{ inputs.version }}
       run: |
         if ! command -v runi > /dev/null; then

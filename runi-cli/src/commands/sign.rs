@@ -166,8 +166,7 @@ fn provenance() -> Provenance {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let server = variable("GITHUB_SERVER_URL");
     let address = |path: &str| Some(format!("{}/{}", server.as_ref()?, variable(path)?));
-    let local =
-        || "https://github.com/runink-org/runi/blob/main/docs/artifacts.md#local-builds".to_owned();
+    let local = || "urn:runi:builder:local".to_owned();
     Provenance {
         builder: address("GITHUB_WORKFLOW_REF").unwrap_or_else(local),
         repository: address("GITHUB_REPOSITORY"),

@@ -32,7 +32,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("runi-sbom", &["runi-model", "runi-state", "runi-lang"]),
     ("runi-telemetry", &["runi-model"]),
-    ("runi-docs", &[]),
+    ("runi-docs", &["runi-model"]),
     ("runi-api", &[]),
     ("runi-catalog", &["runi-model", "runi-state", "runi-api"]),
     (

@@ -81,6 +81,28 @@ fn source_files_begin_with_their_purpose() {
     assert_none(&problems);
 }
 
+/// Whoever registered such a name could run code on users' machines. See `runi_model::release`.
+#[test]
+fn no_file_names_an_account_domain_or_package_for_runi() {
+    let patterns = [
+        r"(github\.com|githubusercontent\.com|gitlab\.com|ghcr\.io|docker\.io)[/:]([\w.-]+/)?runi",
+        r"(uses:|--repo) [\w-]+/runi\b",
+        r"(://|@)([\w-]+\.)*runi[\w-]*\.(dev|io|org|com|net|rs|sh|github\.io)\b",
+        r"\b(dev|io|org|com)\.runi\.",
+        r#"\b(pipx?|cargo|brew|npm|tool) install (--locked )?['"]?runi\b"#,
+        r"CARGO_PKG_(REPOSITORY|HOMEPAGE)",
+    ];
+    let address = regex::bytes::Regex::new(&format!("(?-u){}", patterns.join("|"))).unwrap();
+
+    let mut problems = Vec::new();
+    for (name, path) in files().into_iter().filter(|(_, path)| path.is_file()) {
+        for found in address.find_iter(&fs::read(path).unwrap()) {
+            problems.push(format!("{name}: {}", found.as_bytes().escape_ascii()));
+        }
+    }
+    assert_none(&problems);
+}
+
 #[test]
 fn ignored_tests_are_in_the_allowlist() {
     let allowlist = fs::read_to_string(root().join("tests/allowed-skips.txt")).unwrap();

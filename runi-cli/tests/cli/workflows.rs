@@ -120,7 +120,11 @@ fn every_action_that_is_used_has_a_version() {
             .into_iter()
             .filter_map(|step| step["uses"].as_str())
         {
-            assert!(version.is_match(used), "{path}: {used}");
+            // A local action has the version of its checkout.
+            assert!(
+                used.starts_with("./") || version.is_match(used),
+                "{path}: {used}"
+            );
         }
     }
 }
@@ -139,7 +143,7 @@ fn no_workflow_has_more_rights_than_it_needs() {
             let reviews = steps(&file).iter().any(|step| {
                 step["uses"]
                     .as_str()
-                    .is_some_and(|used| used.contains("/actions/runi@"))
+                    .is_some_and(|used| used.contains("/actions/runi"))
             });
             let needed: &[&str] = match () {
                 () if reviews => &["pull-requests", "security-events"],
@@ -245,7 +249,7 @@ fn every_input_is_used_and_explained() {
         {
             if given["uses"]
                 .as_str()
-                .is_some_and(|used| used.contains("/actions/runi@"))
+                .is_some_and(|used| used.contains("/actions/runi"))
             {
                 let with = given["with"]
                     .as_object()
@@ -276,28 +280,6 @@ fn versions_are_those_of_this_release() {
         yaml(".github/actions/runi/action.yml")["inputs"]["version"]["default"],
         tag
     );
-    assert_eq!(
-        yaml("templates/default/.pre-commit-config.yaml")["repos"][0]["rev"],
-        tag
-    );
-    let (_, template) = workflows()
-        .into_iter()
-        .find(|(path, _)| path.starts_with("templates/"))
-        .unwrap();
-    let used: Vec<&str> = steps(&template)
-        .into_iter()
-        .filter_map(|step| step["uses"].as_str())
-        .filter(|used| used.contains("/runi@"))
-        .collect();
-    assert_eq!(
-        used,
-        [format!("runink-org/runi/.github/actions/runi@{tag}")]
-    );
-    let guide = fs::read_to_string(root().join("docs/review.md")).unwrap();
-    assert!(
-        guide.contains(&format!(".github/actions/runi@{tag}")),
-        "docs/review.md names another version"
-    );
 }
 
 fn hooks() -> Vec<Value> {
@@ -305,19 +287,12 @@ fn hooks() -> Vec<Value> {
 }
 
 #[test]
-fn hooks_of_the_template_exist() {
-    let ids: Vec<String> = hooks()
-        .iter()
-        .map(|hook| hook["id"].as_str().unwrap().to_owned())
-        .collect();
+fn the_template_defines_the_hooks_locally() {
     let config = yaml("templates/default/.pre-commit-config.yaml");
-    let used: Vec<&str> = config["repos"][0]["hooks"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|hook| hook["id"].as_str().unwrap())
-        .collect();
-    assert_eq!(used, ids);
+    assert_eq!(
+        config["repos"],
+        serde_json::json!([{ "repo": "local", "hooks": hooks() }])
+    );
 }
 
 /// Runs a hook as pre-commit does, for the staged files that match its pattern. `None` if there are none.

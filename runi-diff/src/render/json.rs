@@ -7,7 +7,7 @@ use runi_model::diagnostic::render;
 use serde_json::{Value, json};
 
 /// The value of `$schema` in the output.
-const SCHEMA_ID: &str = "https://runi.dev/schemas/diff-v1.json";
+const SCHEMA_ID: &str = "urn:runi:schema:diff:v1";
 
 /// Renders indented JSON with a trailing line break.
 #[must_use]

@@ -21,7 +21,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-const BUILDER: &str = "https://github.com/runink-org/runi/blob/main/docs/gitops.md#who-builds";
+const BUILDER: &str = "urn:runi:builder:gitops";
 
 #[derive(Debug, Args)]
 pub(crate) struct BuildArgs {

@@ -3,12 +3,14 @@
 mod data;
 mod database;
 mod topics;
+mod workflow;
 
 use crate::cli::Global;
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use runi_model::name::slug;
+use runi_model::release;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -111,6 +113,7 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
     refuse_existing(&target, template.files.iter().map(|(path, _)| *path))?;
     let name = workspace_name(&target);
     for (path, text) in template.files {
+        let text = workflow::with_released_action(text, release::REPOSITORY);
         write_new(&target.join(path), &text.replace("my-workspace", &name))?;
     }
     created(

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 const VERSION: &str = "1.1.2";
 /// The namespace of the properties that OSCAL does not define.
-const NAMESPACE: &str = "https://github.com/runink-org/runi/blob/main/docs/evidence.md";
+const NAMESPACE: &str = "urn:runi:oscal:v1";
 
 fn new_id() -> String {
     Uuid::new_v4().to_string()

@@ -114,9 +114,8 @@ impl Cluster {
     ) -> Result<Self, EngineError> {
         if (brokers.tls || brokers.sasl != "plain") && !cfg!(feature = "kafka-tls") {
             let message = format!(
-                "the connection `{connection}` uses TLS or SCRAM, which this build lacks; use the binary of a release, or run `cargo install \
-                 --locked --git {} runi-cli --features kafka-tls`",
-                env!("CARGO_PKG_REPOSITORY")
+                "the connection `{connection}` uses TLS or SCRAM, which this build lacks; in Runi's \
+                 source directory, run `cargo install --locked --path runi-cli --features kafka-tls`"
             );
             return Err(EngineError::Kafka {
                 code: NO_TLS.id,

@@ -29,12 +29,15 @@ pub fn sarif(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> Str
 
 /// A log with one run of `tool`. `prefix` is put before the path of every artifact.
 pub fn sarif_log(tool: &str, rules: Vec<Value>, results: Vec<Value>, prefix: &str) -> String {
-    let driver = value!({
+    let mut driver = value!({
         "name": tool,
         "semanticVersion": env!("CARGO_PKG_VERSION"),
-        "informationUri": env!("CARGO_PKG_REPOSITORY"),
         "rules": rules,
     });
+    if let Some(url) = crate::release::repository_url() {
+        driver["informationUri"] = url.into();
+    }
+
     let run = value!({
         "tool": { "driver": driver },
         "columnKind": "unicodeCodePoints",

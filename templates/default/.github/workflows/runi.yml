@@ -20,4 +20,22 @@ jobs:
           # A comparison needs the merge base, not only the newest commit.
           fetch-depth: 0
           persist-credentials: false
-      - uses: runink-org/runi/.github/actions/runi@v0.1.0
+      # Build Runi from source. Set the repository variables RUNI_REPOSITORY (OWNER/NAME) and
+      # RUNI_REF (a commit or tag) to a copy of Runi that you trust.
+      - if: vars.RUNI_REPOSITORY == '' || vars.RUNI_REF == ''
+        run: echo "::error::Set the repository variables RUNI_REPOSITORY and RUNI_REF" && exit 1
+      - uses: actions/checkout@v4
+        id: source
+        with:
+          repository: ${{ vars.RUNI_REPOSITORY }}
+          ref: ${{ vars.RUNI_REF }}
+          path: .runi/source
+          persist-credentials: false
+      - uses: actions/cache@v4
+        id: cache
+        with:
+          path: ~/.cargo/bin/runi
+          key: runi-${{ runner.os }}-${{ runner.arch }}-${{ steps.source.outputs.commit }}
+      - if: steps.cache.outputs.cache-hit != 'true'
+        run: cargo install --locked --path .runi/source/runi-cli --features full
+      - uses: ./.runi/source/.github/actions/runi
