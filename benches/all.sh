@@ -4,8 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-release="${RUNI_RELEASE:-${CARGO_TARGET_DIR:-target}/release}"
-[ -n "${RUNI_RELEASE:-}" ] || cargo build --release --locked --workspace --bin runi --bench load --bench history
+release="${RUNI_RELEASE:-${CARGO_TARGET_DIR:-target}/dist}"
+[ -n "${RUNI_RELEASE:-}" ] || cargo build --profile dist --features runi-cli/full --locked --workspace --bin runi --bench load --bench history
 scratch="$(mktemp -d)"
 trap 'rm -rf "$scratch"' EXIT
 runi="$(realpath "$release/runi")"

@@ -1,4 +1,4 @@
-"""Measures artifacts: `python benches/artifacts.py --runi target/release/runi`.
+"""Measures artifacts: `python benches/artifacts.py --runi target/dist/runi`.
 
 Compares `runi build` of many features with `runi check`, and `runi verify` of a large artifact with `openssl dgst -sha256`.
 """

@@ -1,7 +1,7 @@
 """Measures a cluster of Runi in turn with etcd, and the start of a run in turn with bubblewrap. Prints medians.
 
-    cargo build --release --workspace --bin runi --bench load        # prints the path of `load`
-    python benches/cluster.py --runi target/release/runi --load target/release/deps/load-…
+    cargo build --profile dist --features runi-cli/full --workspace --bin runi --bench load        # prints the path of `load`
+    python benches/cluster.py --runi target/dist/runi --load target/dist/deps/load-…
     python benches/cluster.py … --only calls failover
 
 Needs `etcd`, `etcdctl`, `openssl` and `bwrap`. All members run on this machine. The clients of `load` do, too, so they take a part of its CPU.

@@ -1,7 +1,7 @@
 """Times the pages of the dashboard over 5,000 datasets and a million runs.
 
-    cargo build --release --workspace --bin runi --bench history
-    python benches/dashboard.py --runi target/release/runi --history target/release/deps/history-…
+    cargo build --profile dist --features runi-cli/full --workspace --bin runi --bench history
+    python benches/dashboard.py --runi target/dist/runi --history target/dist/deps/history-…
 
 Each dataset has 20 columns. A hundred scenarios read the same input, and each of the others reads the output of an earlier one.
 """

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the CPU time (user and system) of `runi diff` in repositories from gen_history.py.
 
-    python benches/diff.py --runi target/release/runi --work /tmp/diff --out benches/results/diff.json
+    python benches/diff.py --runi target/dist/runi --work /tmp/diff --out benches/results/diff.json
 
 Each case runs ROUNDS times after a warm-up. The script reports the medians of CPU time, wall time and peak memory. `runi diff` has no
 cache, so all runs do the same work.

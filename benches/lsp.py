@@ -1,4 +1,4 @@
-"""Measures `runi lsp` from a key to its diagnostics: `python benches/lsp.py --runi target/release/runi`.
+"""Measures `runi lsp` from a key to its diagnostics: `python benches/lsp.py --runi target/dist/runi`.
 
 The goal is 50 ms in the workspace of `gen_workspace.py`, with 10,000 features. The pauses between keys vary, so some keys come during a check of the
 whole workspace. The server also counts its work for each key, which does not depend on the machine.

@@ -1,4 +1,4 @@
-"""Measures mutation testing: `python benches/mutants.py --runi target/release/runi`.
+"""Measures mutation testing: `python benches/mutants.py --runi target/dist/runi`.
 
 The goal is 200 mutants of a scenario over 1,000 rows in 10 s on two cores. Only mutants that run a test count.
 """

@@ -1,4 +1,4 @@
-"""Measures the size of the program, its start, and `runi check` of 10,000 features: `python benches/program.py --runi target/release/runi`."""
+"""Measures the size of the program, its start, and `runi check` of 10,000 features: `python benches/program.py --runi target/dist/runi`."""
 
 import argparse
 import gzip

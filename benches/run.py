@@ -1,6 +1,6 @@
 """Runs Runi and DuckDB alternately on the same data, and compares their time, memory and outputs.
 
-    python run.py --work work --runi ../target/release/runi --rounds 3
+    python run.py --work work --runi ../target/dist/runi --rounds 3
     python run.py --work work --only w1_csv --peers fanout        # one workload, one DuckDB variant
     python run.py --work work --no-runi                           # only DuckDB
 

@@ -1,4 +1,4 @@
-"""Measures what telemetry costs: `python benches/telemetry.py --runi target/release/runi`.
+"""Measures what telemetry costs: `python benches/telemetry.py --runi target/dist/runi`.
 
 Runs the sample workspace without receivers, and with those for traces, logs, lineage and metrics. It does so with the few rows of the sample, and
 then with so many generated rows that a run takes about a second.

@@ -1,4 +1,4 @@
-"""Measures `runi watch` from the save to the result: `python benches/watch.py --runi target/release/runi`.
+"""Measures `runi watch` from the save to the result: `python benches/watch.py --runi target/dist/runi`.
 
 The goal is 200 ms in a workspace with 1,000 scenarios. Each has an example and a golden, and ten of them share a contract and a reusable step.
 The time ends with the line that sums up the round, after the results of its tests.

@@ -20,7 +20,7 @@ trap 'rm -rf "$CARGO_TARGET_DIR"' EXIT
 # Other C libraries contain the paths of their sources.
 export CARGO_HOME="$CARGO_TARGET_DIR/cargo"
 export RUSTFLAGS="--remap-path-prefix=$PWD=/runi --remap-path-prefix=$(rustc --print sysroot)=/rust"
-cargo auditable build --release --locked --workspace --bin runi --features runi-cli/kafka-tls
-strip "$CARGO_TARGET_DIR/release/runi"
-python3 packaging/notices.py --target "$target" --features runi-cli/kafka-tls > "$CARGO_TARGET_DIR/NOTICES"
-python3 packaging/pack.py "$CARGO_TARGET_DIR/release/runi" "$CARGO_TARGET_DIR/NOTICES" "$target" dist
+cargo auditable build --profile dist --locked --workspace --bin runi --features runi-cli/full,runi-cli/kafka-tls
+strip "$CARGO_TARGET_DIR/dist/runi"
+python3 packaging/notices.py --target "$target" --features runi-cli/full,runi-cli/kafka-tls > "$CARGO_TARGET_DIR/NOTICES"
+python3 packaging/pack.py "$CARGO_TARGET_DIR/dist/runi" "$CARGO_TARGET_DIR/NOTICES" "$target" dist

@@ -2,7 +2,7 @@
 
     pip install pyarrow==26.0.1 duckdb==2.0.0 fastavro==1.13.1 sqlglot==30.30.0 datacontract-cli==1.2.8 grpcio-tools
     npm install @bufbuild/buf@1.75.0
-    BUF=node_modules/.bin/buf python benches/compatibility/foreign.py target/release/runi
+    BUF=node_modules/.bin/buf python benches/compatibility/foreign.py target/dist/runi
 
 Import: pyarrow and DuckDB write a file for each of their types, and some unusual files. `runi contract gen` must create a valid contract
 that accepts all rows of the file, or fail with an error code. Export: a contract that uses all features is exported, and another tool reads

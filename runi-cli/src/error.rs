@@ -191,6 +191,7 @@ impl From<ArtifactError> for CommandError {
             ArtifactError::Registry { .. }
             | ArtifactError::NotFound(_)
             | ArtifactError::UnusableKey(_)
+            | ArtifactError::MissingFeature(_)
             | ArtifactError::Io { .. } => Exit::Environment,
         };
         Self::new(exit, error.to_string()).explained_if(error.code().map(|code| code.id))
@@ -200,6 +201,7 @@ impl From<ArtifactError> for CommandError {
 impl From<ImportError> for CommandError {
     fn from(error: ImportError) -> Self {
         match error {
+            ImportError::MissingFeature(error) => error.into(),
             ImportError::Sample(error) => error.into(),
             other => Self::problems(other.to_string()).explained(other.code()),
         }

@@ -3,6 +3,7 @@
 use runi_engine::error::EngineError;
 use runi_model::diagnostic::{Code, Diagnostic};
 use runi_model::diagnostics::interop;
+use runi_model::error::MissingFeature;
 
 /// An import that failed as a whole. Parts that a contract cannot express are a [`crate::Loss`] instead.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +38,9 @@ pub enum ImportError {
     /// A sample could not be read.
     #[error(transparent)]
     Sample(#[from] EngineError),
+    /// This build has no importer for the format.
+    #[error(transparent)]
+    MissingFeature(#[from] MissingFeature),
 }
 
 impl ImportError {
@@ -73,6 +77,7 @@ impl ImportError {
                     .first()
                     .map_or(interop::FOREIGN_UNREADABLE.id, |first| &first.code);
             }
+            Self::MissingFeature(error) => return error.code(),
             Self::Sample(error) => return error.code(),
         };
         code.id

@@ -4,6 +4,7 @@ use crate::ALLOW_PLUGINS;
 use runi_model::diagnostics::plugins::{
     PLUGIN_FAILED, PLUGIN_LIMIT, PLUGIN_NOT_ALLOWED, PLUGIN_RESULT,
 };
+use runi_model::error::MissingFeature;
 use runi_model::ir::{Plugin, PluginLimits};
 use runi_model::text;
 use serde::{Deserialize, Serialize};
@@ -12,10 +13,14 @@ use std::fmt;
 /// The maximum number of characters that an error shows of the words of a plugin.
 const MAX_SAID: usize = 400;
 
+const NO_WASM: MissingFeature = MissingFeature::new("wasm", "WebAssembly plugins");
+
 /// `said` is what the plugin itself has said. It may quote its input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Problem {
     NotAllowed,
+    /// The plugin is a component, and this build lacks the `wasm` feature.
+    WasmDisabled,
     /// `why` is a main clause. The plugin has not seen any rows yet.
     CannotStart {
         why: String,
@@ -101,6 +106,7 @@ impl PluginError {
     pub fn code(&self) -> &'static str {
         match self.problem {
             Problem::NotAllowed => PLUGIN_NOT_ALLOWED.id,
+            Problem::WasmDisabled => NO_WASM.code(),
             Problem::CannotStart { .. } | Problem::Refused { .. } | Problem::Failed { .. } => {
                 PLUGIN_FAILED.id
             }
@@ -115,7 +121,10 @@ impl PluginError {
         match self.problem {
             // A service may answer later, so `@retry` has to apply.
             Problem::Refused { .. } | Problem::Failed { .. } => self.is_connector,
-            Problem::NotAllowed | Problem::CannotStart { .. } | Problem::Timeout => true,
+            Problem::NotAllowed
+            | Problem::WasmDisabled
+            | Problem::CannotStart { .. }
+            | Problem::Timeout => true,
             Problem::Memory | Problem::Fuel | Problem::WrongResult { .. } => false,
         }
     }
@@ -150,7 +159,7 @@ impl fmt::Display for PluginError {
         if !call.is_empty()
             && !matches!(
                 self.problem,
-                Problem::NotAllowed | Problem::CannotStart { .. }
+                Problem::NotAllowed | Problem::WasmDisabled | Problem::CannotStart { .. }
             )
         {
             write!(f, "`{call}` of ")?;
@@ -166,6 +175,7 @@ impl fmt::Display for PluginError {
                 f,
                 "is a program, which can do everything that you can; if you trust it, allow it with `export {ALLOW_PLUGINS}={plugin}`"
             ),
+            Problem::WasmDisabled => write!(f, "cannot start: {NO_WASM}"),
             Problem::CannotStart { why } => write!(f, "cannot start: {}", one_line(why)),
             Problem::Refused { said } => write!(f, "has returned an error{}", self.said(said)),
             Problem::Failed { how, said } => {

@@ -11,11 +11,14 @@
 //!
 //! `wit/plugin.wit` is the interface of components, and `docs/plugins.md` describes that of programs.
 
+#[cfg_attr(not(feature = "wasm"), path = "component_disabled.rs")]
 mod component;
 mod directory;
 mod error;
+#[cfg(feature = "wasm")]
 mod http;
 mod process;
+#[cfg(feature = "wasm")]
 mod runtime;
 mod usage;
 

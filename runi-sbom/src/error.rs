@@ -1,10 +1,13 @@
 //! Errors about artifacts.
 
 use runi_model::diagnostic::Code;
-use runi_model::diagnostics::artifacts;
+use runi_model::diagnostics::{artifacts, run};
+use runi_model::error::MissingFeature;
 use runi_model::scalar::Version;
 use std::io;
 use std::path::{Path, PathBuf};
+
+pub(crate) const NO_KEYLESS: MissingFeature = MissingFeature::new("keyless", "keyless signatures");
 
 #[derive(Debug, thiserror::Error)]
 pub enum ArtifactError {
@@ -20,6 +23,8 @@ pub enum ArtifactError {
     WrongTarget(String),
     #[error("{0}")]
     UnusableKey(String),
+    #[error(transparent)]
+    MissingFeature(#[from] MissingFeature),
     #[error("`{name}` {version} was already published with other contents")]
     AlreadyPublished { name: String, version: String },
     /// A registry may hide newer versions.
@@ -69,6 +74,7 @@ impl ArtifactError {
             Self::Older { .. } => Some(&artifacts::NOT_VERIFIED),
             Self::Registry { .. } => Some(&artifacts::REGISTRY_FAILED),
             Self::Io { .. } => Some(&artifacts::FILE_FAILED),
+            Self::MissingFeature(_) => Some(&run::MISSING_FEATURE),
             Self::WrongTarget(_) => None,
         }
     }

@@ -39,6 +39,7 @@ mod contents;
 mod documents;
 mod error;
 mod fresh;
+#[cfg_attr(not(feature = "keyless"), path = "identity_disabled.rs")]
 mod identity;
 mod keys;
 mod layout;

@@ -12,7 +12,7 @@
 
 use crate::artifact::Artifact;
 use crate::bundle::{self, Bundle, Signer};
-use crate::error::ArtifactError;
+use crate::error::{ArtifactError, NO_KEYLESS};
 use crate::keys::PublicKey;
 use crate::oci::{Descriptor, Manifest};
 use crate::statement::{CHANGES, Changes, PROVENANCE, Statement, TEST_RESULT, TestResults};
@@ -114,6 +114,13 @@ pub fn verify(artifact: &Artifact, trust: &Trust) -> Verification {
         check("clock", trust.check_clock(artifact.created())),
         check("signature", found.summary()),
     ];
+
+    // A trusted identity may have signed failed tests or a denied change, which must not be missed.
+    let is_identity = |key: &TrustedKey| matches!(key.owner, KeyOwner::Identity(_));
+    if !cfg!(feature = "keyless") && trust.keys.values().any(is_identity) {
+        checks.push(check("keyless", Err(NO_KEYLESS.to_string())));
+    }
+
     let require = |requirement: Requirement| trust.policy.require.contains(&requirement);
     if require(Requirement::Provenance) {
         checks.push(check(

@@ -155,6 +155,7 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let metadata: Value = serde_json::from_str(&cargo(&[
         "metadata",
         "--format-version=1",
+        "--features=runi-cli/full",
         "--filter-platform",
         &host(),
     ]))

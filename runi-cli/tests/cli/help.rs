@@ -257,6 +257,7 @@ fn every_example_runs() {
     for example in all
         .into_iter()
         .filter(|example| !needs_server(example) && !example.starts_with("runi watch"))
+        .filter(|example| cfg!(feature = "import-go") || !example.contains(".go"))
     {
         // `runi init` needs a directory without a workspace.
         let space = if example.starts_with("runi init") {

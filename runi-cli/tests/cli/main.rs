@@ -38,6 +38,7 @@ mod flights;
 mod followers;
 mod formats;
 mod gate;
+#[cfg(feature = "import-go")]
 mod generate;
 mod goldens;
 mod help;
@@ -50,12 +51,14 @@ mod kept_rows;
 mod lineage;
 mod login;
 mod lsp;
+mod missing_features;
 mod mutant_proofs;
 mod mutants;
 mod other_workspaces;
 mod packages;
 mod packaging;
 mod partitions;
+#[cfg(feature = "wasm")]
 mod plugins;
 mod positions;
 mod privacy;

@@ -3,6 +3,7 @@
 pub mod arrow;
 pub(crate) mod avro;
 mod code;
+#[cfg_attr(not(feature = "import-go"), path = "go_disabled.rs")]
 mod go;
 pub mod json_schema;
 pub mod odcs;

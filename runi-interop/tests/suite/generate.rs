@@ -121,6 +121,7 @@ proptest! {
 #[test]
 fn generated_contracts_match_their_sources() {
     for (format, text) in [
+        #[cfg(feature = "import-go")]
         (Format::Go, include_str!("sources/models.go")),
         (Format::Rust, include_str!("sources/models.rs")),
     ] {

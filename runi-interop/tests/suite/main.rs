@@ -5,6 +5,7 @@
 mod code;
 mod formats;
 mod generate;
+#[cfg(feature = "import-go")]
 mod pages;
 mod schemas;
 

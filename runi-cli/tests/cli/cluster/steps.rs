@@ -54,6 +54,7 @@ fn the_result_is_that_of_a_run_on_a_laptop() {
     assert!(files.into_iter().all(|file| file.path().is_dir()));
 }
 
+#[cfg(feature = "wasm")]
 #[test]
 fn components_run_in_slices_and_programs_are_refused() {
     let space = crate::plugins::with_steps(

@@ -12,7 +12,7 @@ mod select;
 mod serialized;
 
 pub(super) use annotations::{Annotation, Bound, Meaning};
-pub(super) use keywords::{KeywordValue, contract_keyword, field_keyword, parse_keywords};
+pub(super) use keywords::{KeywordValue, contract_keyword, field_keyword};
 pub(super) use resolve::resolve;
 pub(super) use serialized::replace_serialized_type;
 

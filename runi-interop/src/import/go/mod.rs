@@ -1,6 +1,7 @@
 //! Imports Go structs. The files are parsed by `tree-sitter`, so they need not compile.
 
 mod facts;
+mod keywords;
 mod package;
 mod tags;
 mod types;
@@ -414,7 +415,7 @@ impl<'t> Comments<'t> {
                     });
                     continue;
                 }
-                annotations.extend(code::parse_keywords(directive).into_iter().map(
+                annotations.extend(keywords::parse_keywords(directive).into_iter().map(
                     |(word, value, at)| {
                         let meaning: Meaning = code::contract_keyword(&word, &value);
                         Annotation {

@@ -1,6 +1,6 @@
 //! Reads struct tags: `json:"price,omitempty" validate:"gt=0" pii:"email"`.
 
-use super::validate;
+use super::{keywords, validate};
 use crate::import::code::{self, Annotation, KeywordValue, Meaning, Member, SourceType};
 use runi_lang::syntax::write;
 use runi_model::diagnostic::{Diagnostic, Place, TextRange};
@@ -139,7 +139,7 @@ fn read_column_name(pairs: &[Pair], member: &mut Member) -> bool {
 
 /// Reads `runi:"…"`. Returns `false` if it leaves the field out.
 fn read_runi_keywords(pair: &Pair, member: &mut Member) -> bool {
-    for (word, value, at) in code::parse_keywords(&pair.value) {
+    for (word, value, at) in keywords::parse_keywords(&pair.value) {
         match (word.as_str(), &value) {
             ("-" | "skip", KeywordValue::None) => return false,
             ("name", KeywordValue::Text(name)) => {

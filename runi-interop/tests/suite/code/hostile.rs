@@ -5,6 +5,12 @@ use proptest::prelude::*;
 use runi_interop::ImportError;
 use runi_interop::import::{Format, Input, Options, import};
 
+const LANGUAGES: &[Format] = &[
+    #[cfg(feature = "import-go")]
+    Format::Go,
+    Format::Rust,
+];
+
 fn code(format: Format, text: &str) -> String {
     read(format, text, &[]).map_or_else(
         |error| error.code().to_owned(),
@@ -97,20 +103,24 @@ fn exponential_types_are_rejected() {
     }
     go.push_str("type T60 struct { X int }\n");
     rust.push_str("struct T60 { x: u8 }\n");
-    assert_eq!(code(Format::Go, &go), "E1002");
+    if cfg!(feature = "import-go") {
+        assert_eq!(code(Format::Go, &go), "E1002");
+    }
     assert_eq!(code(Format::Rust, &rust), "E1002");
     let anonymous = format!(
         "package p\ntype T {}int{}\n",
         "struct { A, B, C ".repeat(25),
         " }".repeat(25)
     );
-    assert_eq!(code(Format::Go, &anonymous), "E1002");
+    if cfg!(feature = "import-go") {
+        assert_eq!(code(Format::Go, &anonymous), "E1002");
+    }
 }
 
 #[test]
 fn binary_and_large_files_are_rejected() {
     let options = Options::default();
-    for format in [Format::Go, Format::Rust] {
+    for &format in LANGUAGES {
         for (bytes, code) in [
             (&b"\x7fELF\0\0"[..], "E1001"),
             (b"caf\xe9", "E1001"),
@@ -138,7 +148,9 @@ fn large_files_are_read() {
         "package p\ntype T struct {{ A int }}\n{}",
         "func f() { x := map[string]int{\"a\": 1}; _ = x }\n".repeat(40_000)
     );
-    assert_eq!(code(Format::Go, &go), "1");
+    if cfg!(feature = "import-go") {
+        assert_eq!(code(Format::Go, &go), "1");
+    }
     let rust = format!(
         "struct T {{ a: u8 }}\n{}",
         "fn f() { let x = [1, 2, 3]; g(&x, || 1); }\n".repeat(40_000)
@@ -207,7 +219,7 @@ proptest! {
     #[test]
     fn random_code_never_panics(pieces in proptest::collection::vec(proptest::sample::select(PIECES), 0..40)) {
         let text = pieces.concat();
-        for format in [Format::Go, Format::Rust] {
+        for &format in LANGUAGES {
             match read(format, &text, &[]) {
                 Ok(imported) => prop_assert!(runi_lang::syntax::write::file(&imported.contracts).is_ok() || imported.contracts.len() > 1),
                 Err(ImportError::Source { diagnostics }) => {

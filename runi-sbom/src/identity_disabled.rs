@@ -1,0 +1,45 @@
+//! Replaces `identity` in builds without the `keyless` feature.
+//!
+//! Both types are uninhabited, so such a build can neither create nor accept a keyless signature.
+
+use crate::error::{ArtifactError, NO_KEYLESS};
+use runi_lang::workspace::manifest::Identity;
+use std::fmt;
+
+/// A keyless signer, which this build cannot create.
+#[derive(Debug)]
+pub enum IdentitySigner {}
+
+impl IdentitySigner {
+    /// # Errors
+    /// Always returns [`ArtifactError::MissingFeature`].
+    pub fn new(_: Identity, _: Option<&str>, _: Option<String>) -> Result<Self, ArtifactError> {
+        Err(NO_KEYLESS.into())
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        match *self {}
+    }
+
+    pub(crate) fn sign(&self, _: &[u8]) -> Result<Vec<u8>, ArtifactError> {
+        match *self {}
+    }
+}
+
+pub(crate) enum Certified {}
+
+impl Certified {
+    pub(crate) fn verify(_: &str, _: Option<&str>) -> Result<Self, String> {
+        Err(NO_KEYLESS.to_string())
+    }
+
+    pub(crate) fn is(&self, _: &Identity) -> bool {
+        match *self {}
+    }
+}
+
+impl fmt::Display for Certified {
+    fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {}
+    }
+}
