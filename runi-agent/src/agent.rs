@@ -8,6 +8,7 @@ use runi_api::v1::agents_client::AgentsClient;
 use runi_api::v1::{
     self as api, Attempt, AttendRequest, Certificate, RenewRequest, Resources, order,
 };
+use runi_http::RetryPolicy;
 use runi_model::lock;
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -54,8 +55,8 @@ pub trait Connections: Send + Sync {
 /// How long an agent uses a certificate.
 const RENEWAL: Duration = Duration::from_secs(24 * 3600);
 
-/// The longest time between two attempts to reach the cluster.
-const MAX_WAIT: Duration = Duration::from_secs(5);
+const RECONNECT: RetryPolicy =
+    RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(5));
 
 /// Whether a call can succeed if it is repeated, perhaps with another member.
 pub(crate) fn is_transient(status: &Status) -> bool {
@@ -161,7 +162,7 @@ impl Agent {
 
     /// Serves the cluster until the cluster removes this machine, and returns its answer. Runs go on while the cluster cannot be reached.
     pub async fn serve(self: Arc<Self>) -> Status {
-        let mut wait = Duration::from_millis(100);
+        let mut backoff = RECONNECT.backoff();
         let mut renewed: Option<Instant> = None;
         loop {
             if renewed.is_none_or(|renewed| renewed.elapsed() > RENEWAL)
@@ -179,12 +180,11 @@ impl Agent {
                 }
             }
             match self.attend().await {
-                Ok(()) => wait = Duration::from_millis(100),
+                Ok(()) => backoff = RECONNECT.backoff(),
                 Err(error) if error.code() == Code::PermissionDenied => return error,
                 Err(error) => tracing::debug!(%error, "the cluster cannot be reached"),
             }
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(MAX_WAIT);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

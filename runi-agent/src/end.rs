@@ -72,7 +72,7 @@ impl End {
                 (
                     Cause::Memory,
                     format!(
-                        "it needs more memory than the {} MB that it may use",
+                        "it needs more memory than the {} MiB that it may use",
                         memory >> 20
                     ),
                 ),

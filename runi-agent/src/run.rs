@@ -13,6 +13,7 @@ use runi_api::v1::{
     AppendLogRequest, Attempt, GetArtifactRequest, Override, ReportEndRequest, Resources, Run,
     Start, Usage,
 };
+use runi_http::RetryPolicy;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
 use runi_sbom::{Artifact, Compiled, Reference};
@@ -36,8 +37,8 @@ const LOG_PART: usize = 64 << 10;
 const MAX_PENDING: usize = 4 << 20;
 /// The maximum size of what a run reports, in bytes.
 const MAX_OUTPUT: u64 = 32 << 20;
-/// The longest time between two attempts to report something.
-const MAX_WAIT: Duration = Duration::from_secs(10);
+const REPORT_RETRY: RetryPolicy =
+    RetryPolicy::exponential(Duration::from_millis(200)).max_delay(Duration::from_secs(10));
 /// How far the clock of this machine may be behind that of the leader.
 const MAX_SKEW: Duration = Duration::from_secs(300);
 
@@ -116,7 +117,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         usage: Some(usage),
         work: work.unwrap_or_default(),
     };
-    let mut wait = LOG_INTERVAL;
+    let mut backoff = REPORT_RETRY.backoff();
     while let Err(error) = agent
         .call(async |client| client.report_end(report.clone()).await)
         .await
@@ -126,8 +127,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
             tracing::debug!(%error, run = run.id, "the cluster does not wait for this run any more");
             return;
         }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(MAX_WAIT);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

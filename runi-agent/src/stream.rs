@@ -6,6 +6,7 @@ use crate::agent::Agent;
 use crate::end::MAX_RECORD;
 use crate::run::attempt;
 use runi_api::v1::{Backlog, ReportProgressRequest, Run};
+use runi_http::RetryPolicy;
 use runi_model::record::{RunRecord, RunStatus, StreamRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -17,8 +18,9 @@ use tokio::sync::watch;
 
 /// How long a run follows.
 const TERM: Duration = Duration::from_secs(3600);
-/// The time between two reports grows from the first of these to the second. All members store each report.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Progress reports slow down even when they succeed, because every server stores each one.
+const REPORT_SCHEDULE: RetryPolicy =
+    RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(5));
 /// How often the inputs are compared with those that the slice sees.
 const CHECK: Duration = Duration::from_millis(500);
 /// The maximum size of a line of the slice, in bytes.
@@ -138,7 +140,8 @@ impl Follower {
 
     /// While the cluster does not answer, the stream goes on.
     async fn send(&self, agent: &Agent) {
-        let (mut reports, mut pause) = (self.report.subscribe(), PAUSES.0);
+        let mut backoff = REPORT_SCHEDULE.backoff();
+        let mut reports = self.report.subscribe();
         reports.mark_changed();
         while reports.changed().await.is_ok() {
             let Some(report) = reports.borrow_and_update().clone() else {
@@ -151,8 +154,7 @@ impl Follower {
             {
                 reports.mark_changed();
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

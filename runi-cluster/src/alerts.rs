@@ -3,7 +3,6 @@
 use crate::barn::BarnError;
 use crate::cluster::Cluster;
 use crate::deployment::Deployment;
-use crate::oidc::http;
 use crate::records::{deployment_key, json};
 use runi_api::v1::Run;
 use runi_api::v1::run::State;
@@ -92,16 +91,8 @@ impl Cluster {
         );
         tokio::task::spawn_blocking(move || {
             for address in addresses {
-                match http()
-                    .post(&address)
-                    .header("content-type", "application/json")
-                    .send(&body)
-                {
-                    Ok(answer) if answer.status().is_success() => {}
-                    Ok(answer) => {
-                        tracing::warn!(run = id, status = %answer.status(), "a webhook has refused an alert")
-                    }
-                    Err(error) => tracing::warn!(run = id, %error, "cannot send an alert"),
+                if let Err(error) = runi_http::post_webhook(&address, &body) {
+                    tracing::warn!(run = id, %error, "cannot send an alert");
                 }
             }
         });

@@ -13,9 +13,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::fmt::Display;
-use std::sync::Arc;
 use std::time::Duration;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use url::{Host, Url};
 
 /// How long a provider may take to answer.
@@ -101,25 +99,12 @@ impl Endpoints {
     }
 }
 
-/// A client that trusts the certificates of this system, and does not follow redirects. Answers with an error are answers, too.
+/// The HTTP client for identity providers.
 #[must_use]
 pub fn http() -> ureq::Agent {
-    let system = rustls_native_certs::load_native_certs().certs;
-    let roots = match system.is_empty() {
-        true => RootCerts::WebPki,
-        false => RootCerts::Specific(Arc::new(
-            system
-                .iter()
-                .map(|root| Certificate::from_der(root).to_owned())
-                .collect(),
-        )),
-    };
-    let config = ureq::Agent::config_builder()
-        .timeout_global(Some(TIMEOUT))
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .tls_config(TlsConfig::builder().root_certs(roots).build());
-    config.build().into()
+    runi_http::ClientBuilder::default()
+        .timeout(TIMEOUT)
+        .blocking()
 }
 
 fn document<T: DeserializeOwned>(address: &str) -> Result<T, String> {

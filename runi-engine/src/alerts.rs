@@ -1,17 +1,23 @@
 //! Sends alerts: appends one JSON object to a file, or posts it to a URL.
 
+use runi_http::{WebhookError, post_webhook};
 use runi_model::diagnostics::run::DRIFTED;
 use runi_model::ir::{AlertEvent, AlertNode, Pipeline};
 use runi_model::record::{Alert, AlertRecord, RunRecord, RunStatus};
 use std::fs::OpenOptions;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
-use std::time::Duration;
 
-/// The maximum time for a webhook, because an alert must not block the run.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// The times before the second and the third attempt, such as while the receiver restarts.
-const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
+/// Why an alert was not delivered.
+#[derive(Debug, thiserror::Error)]
+enum AlertError {
+    #[error(transparent)]
+    Encode(#[from] serde_json::Error),
+    #[error(transparent)]
+    Webhook(#[from] WebhookError),
+    #[error(transparent)]
+    File(#[from] io::Error),
+}
 
 /// Sends the failure alerts of a pipeline that could not start, with the reasons.
 ///
@@ -145,50 +151,19 @@ fn send(alert: &AlertNode, payload: &Alert<'_>, root: &Path) -> AlertRecord {
         } else {
             alert.target.clone()
         },
-        error: result.err(),
+        error: result.err().map(|error| error.to_string()),
     }
 }
 
-fn post(address: &str, payload: &Alert<'_>) -> Result<(), String> {
-    let agent = ureq::Agent::new_with_config(
-        ureq::Agent::config_builder()
-            .timeout_global(Some(TIMEOUT))
-            .build(),
-    );
-    let body = serde_json::to_string(payload).map_err(|error| error.to_string())?;
-    let mut pauses = PAUSES.iter();
-    loop {
-        let Err(error) = agent
-            .post(address)
-            .header("content-type", "application/json")
-            .send(&body)
-        else {
-            return Ok(());
-        };
-        let may_pass = matches!(
-            error,
-            ureq::Error::StatusCode(429 | 500..)
-                | ureq::Error::Io(_)
-                | ureq::Error::ConnectionFailed
-        );
-        std::thread::sleep(
-            *pauses
-                .next()
-                .filter(|_| may_pass)
-                .ok_or_else(|| error.to_string())?,
-        );
-    }
+fn post(url: &str, payload: &Alert<'_>) -> Result<(), AlertError> {
+    Ok(post_webhook(url, &serde_json::to_string(payload)?)?)
 }
 
-fn append(root: &Path, path: &str, payload: &Alert<'_>) -> Result<(), String> {
+fn append(root: &Path, path: &str, payload: &Alert<'_>) -> Result<(), AlertError> {
     // The same rules apply as for sinks: a relative path must not leave the workspace, not even through a link.
-    let path = crate::sink::output_file(root, path).map_err(|error| error.to_string())?;
-    let mut line = serde_json::to_vec(payload).map_err(|error| error.to_string())?;
+    let path = crate::sink::output_file(root, path).map_err(io::Error::other)?;
+    let mut line = serde_json::to_vec(payload)?;
     line.push(b'\n');
-    let mut file = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(path)
-        .map_err(|error| error.to_string())?;
-    file.write_all(&line).map_err(|error| error.to_string())
+    let mut file = OpenOptions::new().create(true).append(true).open(path)?;
+    Ok(file.write_all(&line)?)
 }

@@ -66,22 +66,8 @@ impl fmt::Debug for FileKey {
 }
 
 fn hexadecimal(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    let digit = |byte: &u8| {
-        char::from(*byte)
-            .to_digit(16)
-            .and_then(|digit| u8::try_from(digit).ok())
-    };
-    let byte = |pair: &[u8]| {
-        if let [high, low] = pair {
-            Some(digit(high)? << 4 | digit(low)?)
-        } else {
-            None
-        }
-    };
-    let mut bytes = Zeroizing::new(Vec::with_capacity(text.len().div_ceil(2)));
-    for pair in text.chunks(2) {
-        bytes.push(byte(pair)?);
-    }
+    let mut bytes = Zeroizing::new(vec![0; text.len() / 2]);
+    hex::decode_to_slice(text, &mut bytes).ok()?;
     Some(bytes)
 }
 

@@ -2,6 +2,9 @@
 
 use crate::glob::{is_glob, literal_prefix, matcher, parents, trim_path};
 use crate::ir::RecordFormat;
+use petgraph::algo::kosaraju_scc;
+use petgraph::graph::{DiGraph, NodeIndex};
+use petgraph::visit::{Dfs, Reversed, Walker};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -12,6 +15,8 @@ pub struct Graph {
     upstream: Vec<Vec<usize>>,
     /// The readers of each node's output, sorted.
     downstream: Vec<Vec<usize>>,
+    /// The same edges, for traversals.
+    edges: DiGraph<(), (), usize>,
 }
 
 impl Graph {
@@ -47,6 +52,11 @@ impl Graph {
     /// Each node is given as the nodes from which it reads.
     #[must_use]
     pub fn from_upstream(mut upstream: Vec<Vec<usize>>) -> Self {
+        let mut edges = DiGraph::default();
+        for _ in &upstream {
+            edges.add_node(());
+        }
+
         let mut downstream = vec![Vec::new(); upstream.len()];
         for (reader, writers) in upstream.iter_mut().enumerate() {
             writers.sort_unstable();
@@ -54,12 +64,15 @@ impl Graph {
             for writer in writers.iter() {
                 if let Some(readers) = downstream.get_mut(*writer) {
                     readers.push(reader);
+                    edges.add_edge(NodeIndex::new(*writer), NodeIndex::new(reader), ());
                 }
             }
         }
+
         Self {
             upstream,
             downstream,
+            edges,
         }
     }
 
@@ -84,17 +97,23 @@ impl Graph {
     /// All nodes that are reachable from `start`: its writers if `up` is set, else its readers. Contains `start` only if it is in a cycle.
     #[must_use]
     pub fn reachable(&self, start: &[usize], up: bool) -> BTreeSet<usize> {
-        let edges = if up { &self.upstream } else { &self.downstream };
-        let mut seen = BTreeSet::new();
-        let mut todo: Vec<usize> = start.to_vec();
-        while let Some(node) = todo.pop() {
-            for next in edges.get(node).into_iter().flatten() {
-                if seen.insert(*next) {
-                    todo.push(*next);
-                }
-            }
+        let neighbors = if up { Self::upstream } else { Self::downstream };
+        let mut search = Dfs::empty(&self.edges);
+        search.stack = start
+            .iter()
+            .flat_map(|node| neighbors(self, *node))
+            .filter(|node| **node < self.edges.node_count())
+            .map(|node| NodeIndex::new(*node))
+            .collect();
+
+        if up {
+            search
+                .iter(Reversed(&self.edges))
+                .map(NodeIndex::index)
+                .collect()
+        } else {
+            search.iter(&self.edges).map(NodeIndex::index).collect()
         }
-        seen
     }
 
     /// Sorts `nodes` so that each follows those from which it reads. Ties are sorted by index.
@@ -116,24 +135,24 @@ impl Graph {
     /// All cycles: sorted groups of nodes that can reach each other.
     #[must_use]
     pub fn cycles(&self) -> Vec<Vec<usize>> {
-        let (_, mut rest) = self.topological_sort(&(0..self.upstream.len()).collect());
-        let mut cycles = Vec::new();
-        while let Some(node) = rest.pop_first() {
-            let readers = self.reachable(&[node], false);
-            if !readers.contains(&node) {
+        // Unlike `tarjan_scc`, this does not recurse, so a long chain cannot overflow the stack.
+        let mut cycles = Vec::<Vec<usize>>::new();
+        for mut component in kosaraju_scc(&self.edges) {
+            if let [node] = component[..]
+                && !self.edges.contains_edge(node, node)
+            {
                 continue;
             }
-            let writers = self.reachable(&[node], true);
-            let cycle: Vec<usize> = readers.intersection(&writers).copied().collect();
-            for member in &cycle {
-                rest.remove(member);
-            }
-            cycles.push(cycle);
+            component.sort_unstable();
+            cycles.push(component.into_iter().map(NodeIndex::index).collect());
         }
+
+        cycles.sort_unstable();
         cycles
     }
 
-    /// Kahn's algorithm. The second result contains the nodes that cannot be sorted, because they are in a cycle or depend on one.
+    /// Kahn's algorithm, with ties broken by index, which petgraph's `toposort` does not promise.
+    /// The second result holds the nodes that are in a cycle or downstream of one.
     fn topological_sort(&self, nodes: &BTreeSet<usize>) -> (Vec<usize>, BTreeSet<usize>) {
         let unsorted_writers = |node: &usize| {
             self.upstream(*node)

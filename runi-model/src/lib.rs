@@ -30,6 +30,7 @@ pub mod release;
 pub mod scalar;
 pub mod schedule;
 pub mod schema;
+pub mod size;
 pub mod sql;
 pub mod text;
 pub mod types;

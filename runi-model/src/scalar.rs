@@ -1,5 +1,6 @@
 //! Values of tag arguments: versions, dates, durations, percentages.
 
+use chrono::{DateTime, Datelike, NaiveDate, NaiveTime};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -63,41 +64,36 @@ pub struct Date {
 }
 
 impl Date {
-    /// Converts seconds since 1970 to the day in UTC. Years are limited to 0 to 9999.
-    ///
-    /// The algorithm is Howard Hinnant's `civil_from_days`, <https://howardhinnant.github.io/date_algorithms.html>.
+    const MIN: Self = Self {
+        year: 0,
+        month: 1,
+        day: 1,
+    };
+    const MAX: Self = Self {
+        year: 9999,
+        month: 12,
+        day: 31,
+    };
+
+    /// The UTC date of a Unix timestamp in seconds, clamped to the years 0 to 9999.
     #[must_use]
     pub fn from_unix(seconds: i64) -> Self {
-        let days = seconds.div_euclid(86_400) + 719_468;
-        let era = days.div_euclid(146_097);
-        let day_of_era = days.rem_euclid(146_097);
-        let year_of_era =
-            (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let shifted = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-        let month = if shifted < 10 {
-            shifted + 3
-        } else {
-            shifted - 9
-        };
-        let year = year_of_era + era * 400 + i64::from(month <= 2);
+        let seconds = seconds.clamp(Self::MIN.to_unix(), Self::MAX.to_unix());
+        let time = DateTime::from_timestamp(seconds, 0).unwrap_or_default();
         Self {
-            year: year.clamp(0, 9_999) as u16,
-            month: month as u8,
-            day: day as u8,
+            year: time.year() as u16,
+            month: time.month() as u8,
+            day: time.day() as u8,
         }
     }
 
-    /// The first second of the day in UTC, since 1970: the inverse of [`Date::from_unix`], from the same source.
+    /// The Unix timestamp of midnight UTC, in seconds. Zero if the fields are not a valid date.
     #[must_use]
     pub fn to_unix(self) -> i64 {
-        let (month, day) = (i64::from(self.month), i64::from(self.day));
-        let year = i64::from(self.year) - i64::from(month <= 2);
-        let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-        let day_of_year = (153 * (if month > 2 { month - 3 } else { month + 9 }) + 2) / 5 + day - 1;
-        let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-        (era * 146_097 + day_of_era - 719_468) * 86_400
+        NaiveDate::from_ymd_opt(self.year.into(), self.month.into(), self.day.into())
+            .map_or(0, |date| {
+                date.and_time(NaiveTime::MIN).and_utc().timestamp()
+            })
     }
 }
 
@@ -145,7 +141,7 @@ impl FromStr for Date {
         if !(1..=12).contains(&month) {
             return Err("the month does not exist");
         }
-        if chrono::NaiveDate::from_ymd_opt(year.into(), month.into(), day.into()).is_none() {
+        if NaiveDate::from_ymd_opt(year.into(), month.into(), day.into()).is_none() {
             return Err("the month does not have this day");
         }
         Ok(Self {
@@ -254,6 +250,8 @@ mod tests {
     #[test]
     fn days_of_unix_times() {
         let known = [
+            (i64::MIN, "0000-01-01"),
+            (i64::MAX, "9999-12-31"),
             (0, "1970-01-01"),
             (-1, "1969-12-31"),
             (951_782_400, "2000-02-29"),

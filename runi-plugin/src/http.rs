@@ -1,6 +1,7 @@
 //! The requests of a component. They reach only the hosts that the workspace names.
 
 use crate::component::bindings::runi::plugin::host::{Request, Response};
+use runi_http::ClientBuilder;
 use runi_model::ir::Plugin;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -10,14 +11,7 @@ use ureq::Agent;
 const RESERVED: [&str; 3] = ["host", "content-length", "transfer-encoding"];
 
 /// A redirect could lead to any host, so the plugin has to follow it itself.
-static AGENT: LazyLock<Agent> = LazyLock::new(|| {
-    Agent::new_with_config(
-        Agent::config_builder()
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .build(),
-    )
-});
+static AGENT: LazyLock<Agent> = LazyLock::new(|| ClientBuilder::default().blocking());
 
 pub(crate) fn fetch(
     plugin: &Plugin,

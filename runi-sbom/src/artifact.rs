@@ -3,7 +3,7 @@
 use crate::archive;
 use crate::error::ArtifactError;
 use crate::layout::Layout;
-use crate::oci::{CREATED, Descriptor, Digest, Index, Manifest, REVISION, TITLE, hex};
+use crate::oci::{CREATED, Descriptor, Digest, Index, Manifest, REVISION, TITLE};
 use crate::plans;
 use crate::reference::{Place, Reference, Which};
 use runi_model::contract::Contract;
@@ -59,7 +59,7 @@ impl HashedFile {
         Self {
             path: path.to_owned(),
             size: bytes.len() as u64,
-            sha256: hex(&Sha256::digest(bytes)),
+            sha256: hex::encode(Sha256::digest(bytes)),
             blake3: blake3::hash(bytes).to_hex().to_string(),
         }
     }

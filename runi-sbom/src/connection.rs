@@ -1,23 +1,20 @@
 //! Requests to a repository of an OCI registry: the login, repetitions, and limits for what a registry sends.
 
 use crate::error::ArtifactError;
-use crate::login::{Login, TokenService, is_local};
+use crate::login::{Login, TokenService};
 use crate::oci::Digest;
 use reqwest::header::{
-    ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, LOCATION, RETRY_AFTER,
-    WWW_AUTHENTICATE,
+    ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, LOCATION, WWW_AUTHENTICATE,
 };
 use reqwest::{Method, RequestBuilder, StatusCode, Url};
+use runi_http::{AttemptError, ClientBuilder, RetryPolicy, is_loopback, retry_after};
 use runi_model::error::with_causes;
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-/// The number of attempts for a request that fails for a reason that may go away.
-const ATTEMPTS: u32 = 4;
-/// The time before the second attempt. It doubles with each further one.
-const DELAY: Duration = Duration::from_millis(500);
+const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(500)).max_attempts(4);
 /// The longest time for which a registry can make Runi wait.
 const MAX_DELAY: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,7 +25,6 @@ const TOKEN: Duration = Duration::from_secs(60);
 /// The maximum size of a document in bytes. This is also the limit of the OCI specification for manifests.
 const MAX_DOCUMENT: usize = 4 << 20;
 const BYTES: &str = "application/octet-stream";
-const USER_AGENT: &str = concat!("runi/", env!("CARGO_PKG_VERSION"));
 
 pub(crate) struct Request<'r> {
     pub method: Method,
@@ -70,26 +66,46 @@ impl Answer {
     }
 }
 
-enum Failure {
-    /// It may go away. The registry may have said when.
-    Temporary(String, Option<Duration>),
-    Lasting(String),
+/// Why a request failed. The messages follow the name of the registry.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("{}", with_causes(.0))]
+    Transport(reqwest::Error),
+    #[error("it is too slow")]
+    TooSlow,
+    #[error("it has sent more than {limit} bytes for `{path}`")]
+    TooLarge { limit: usize, path: String },
+    #[error("it answers {status} to {method} {path} {body}")]
+    Status {
+        status: StatusCode,
+        method: Method,
+        path: String,
+        body: String,
+    },
+    #[error("it is busy; try again in {} seconds", .0.as_secs())]
+    Busy(Duration),
+    #[error("it does not say where to upload")]
+    NoUploadLocation,
+    #[error("it wants the login at `{0}`, which is not an address with `https://`")]
+    InsecureTokenService(String),
+    #[error("it demands another login; run `docker login {0}`")]
+    Unauthorized(String),
 }
 
-impl From<reqwest::Error> for Failure {
-    fn from(error: reqwest::Error) -> Self {
-        let reason = with_causes(&error);
-        if error.is_builder() || error.is_timeout() {
-            Self::Lasting(reason)
-        } else {
-            Self::Temporary(reason, None)
+type AttemptResult<T> = Result<T, AttemptError<RequestError>>;
+
+/// Awaits a network operation. Timeouts are not retried, because they have taken long enough.
+async fn within<T>(
+    limit: Duration,
+    operation: impl Future<Output = reqwest::Result<T>>,
+) -> AttemptResult<T> {
+    match timeout(limit, operation).await {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(error)) if error.is_builder() || error.is_timeout() => {
+            Err(RequestError::Transport(error).into())
         }
-    }
-}
-
-impl From<tokio::time::error::Elapsed> for Failure {
-    fn from(_: tokio::time::error::Elapsed) -> Self {
-        Self::Lasting("it is too slow".to_owned())
+        Ok(Err(error)) => Err(AttemptError::transient(RequestError::Transport(error))),
+        Err(_) => Err(RequestError::TooSlow.into()),
     }
 }
 
@@ -126,28 +142,23 @@ impl Remote {
             Url::parse(&format!("{scheme}://{server}/v2/{repository}/"))
                 .map_err(|error| failed(host, error))
         };
-        let client = || {
-            reqwest::Client::builder()
-                .user_agent(USER_AGENT)
-                .connect_timeout(TIMEOUT)
-        };
         let (plain, secure) = (address("http")?, address("https")?);
-        // A proxy is another machine, and must not see a password in clear text.
-        let local = is_local(&plain)
-            .then(|| client().no_proxy().build())
-            .transpose()
+
+        // As with Docker, a loopback registry may use plain HTTP. Blobs often redirect to a CDN.
+        let is_local = is_loopback(&secure);
+        let http = ClientBuilder::for_url(secure.as_str())
+            .connect_timeout(TIMEOUT)
+            .follow_redirects()
+            .async_config()
+            .https_only(!is_local)
+            .build()
             .map_err(|error| failed(host, error))?;
-        let (http, base) = match local {
-            Some(local) if !runtime.block_on(expects_tls(&local, &plain)) => (local, plain),
-            Some(local) => (local, secure),
-            None => (
-                client()
-                    .https_only(true)
-                    .build()
-                    .map_err(|error| failed(host, error))?,
-                secure,
-            ),
+        let base = if is_local && !runtime.block_on(expects_tls(&http, &plain)) {
+            plain
+        } else {
+            secure
         };
+
         let (login, host, repository) = (Login::at(host), host.to_owned(), repository.to_owned());
         Ok(Self {
             runtime,
@@ -171,20 +182,19 @@ impl Remote {
 
     /// Makes a request, again if it fails for a reason that may go away. `None` if what it should read does not exist.
     pub(crate) fn call(&self, request: &Request<'_>) -> Result<Option<Answer>, ArtifactError> {
-        self.repeat(async || self.attempt(request).await)
+        self.with_retries(async || self.attempt(request).await)
     }
 
     /// Each attempt starts a new upload, because the registry may have kept a part of the last one.
     pub(crate) fn upload(&self, digest: &Digest, body: &[u8]) -> Result<(), ArtifactError> {
         let start = Request::new(Method::POST, self.url("blobs/uploads/")?, BYTES);
-        self.repeat(async || {
+        self.with_retries(async || {
             let place = self.attempt(&start).await?.and_then(|answer| {
                 answer
                     .header(LOCATION)
                     .find_map(|place| start.url.join(place).ok())
             });
-            let mut url = place
-                .ok_or_else(|| Failure::Lasting("it does not say where to upload".to_owned()))?;
+            let mut url = place.ok_or(RequestError::NoUploadLocation)?;
             url.query_pairs_mut()
                 .append_pair("digest", &digest.to_string());
             self.attempt(&Request {
@@ -196,30 +206,16 @@ impl Remote {
         })
     }
 
-    fn repeat<T>(&self, work: impl AsyncFn() -> Result<T, Failure>) -> Result<T, ArtifactError> {
-        let (mut attempt, mut delay) = (1, DELAY);
-        loop {
-            match self.runtime.block_on(work()) {
-                Ok(answer) => return Ok(answer),
-                Err(Failure::Temporary(_, Some(wait))) if wait > MAX_DELAY => {
-                    return Err(self.failed(format!(
-                        "it is busy; try again in {} seconds",
-                        wait.as_secs()
-                    )));
-                }
-                Err(Failure::Temporary(reason, wait)) if attempt < ATTEMPTS => {
-                    tracing::debug!(reason, attempt, "the registry is asked again");
-                    std::thread::sleep(wait.unwrap_or(delay));
-                    (attempt, delay) = (attempt + 1, delay * 2);
-                }
-                Err(Failure::Temporary(reason, _) | Failure::Lasting(reason)) => {
-                    return Err(self.failed(reason));
-                }
-            }
-        }
+    fn with_retries<T>(
+        &self,
+        work: impl AsyncFn() -> AttemptResult<T>,
+    ) -> Result<T, ArtifactError> {
+        RETRY
+            .run(|_| self.runtime.block_on(work()))
+            .map_err(|error| self.failed(error))
     }
 
-    async fn attempt(&self, request: &Request<'_>) -> Result<Option<Answer>, Failure> {
+    async fn attempt(&self, request: &Request<'_>) -> AttemptResult<Option<Answer>> {
         let (status, answer) = Self::exchange(request, self.prepare(request).await?).await?;
         self.judge(request, status, answer)
     }
@@ -227,24 +223,25 @@ impl Remote {
     async fn exchange(
         request: &Request<'_>,
         prepared: RequestBuilder,
-    ) -> Result<(StatusCode, Answer), Failure> {
+    ) -> AttemptResult<(StatusCode, Answer)> {
         let allowed = |bytes: usize| TIMEOUT + Duration::from_secs((bytes / MIN_SPEED) as u64);
-        let mut response = timeout(allowed(request.body.len()), prepared.send()).await??;
+        let mut response = within(allowed(request.body.len()), prepared.send()).await?;
         let (status, start, mut body) = (response.status(), Instant::now(), Vec::new());
         let limit = if status.is_success() {
             request.limit
         } else {
             MAX_DOCUMENT
         };
-        while let Some(part) = timeout(TIMEOUT, response.chunk()).await?? {
+        while let Some(part) = within(TIMEOUT, response.chunk()).await? {
             if body.len() + part.len() > limit {
-                return Err(Failure::Lasting(format!(
-                    "it has sent more than {limit} bytes for `{}`",
-                    request.url.path()
-                )));
+                return Err(RequestError::TooLarge {
+                    limit,
+                    path: request.url.path().to_owned(),
+                }
+                .into());
             }
             if start.elapsed() > allowed(body.len()) {
-                return Err(Failure::Lasting("it is too slow".to_owned()));
+                return Err(RequestError::TooSlow.into());
             }
             body.extend_from_slice(&part);
         }
@@ -262,28 +259,30 @@ impl Remote {
         request: &Request<'_>,
         status: StatusCode,
         answer: Answer,
-    ) -> Result<Option<Answer>, Failure> {
-        let reason = || {
-            format!(
-                "it answers {status} to {} {} {}",
-                request.method,
-                request.url.path(),
-                String::from_utf8_lossy(&answer.body)
-            )
+    ) -> AttemptResult<Option<Answer>> {
+        let error = || RequestError::Status {
+            status,
+            method: request.method.clone(),
+            path: request.url.path().to_owned(),
+            body: String::from_utf8_lossy(&answer.body).into_owned(),
         };
+
         match status.as_u16() {
             200..300 => Ok(Some(answer)),
             404 if !request.writes() => Ok(None),
             401 => Err(self.wrong_login()),
-            429 | 500.. => Err(Failure::Temporary(
-                reason(),
-                answer.header(RETRY_AFTER).find_map(retry_after),
-            )),
-            _ => Err(Failure::Lasting(reason())),
+            429 | 500.. => match retry_after(&answer.headers) {
+                delay if delay > MAX_DELAY => Err(RequestError::Busy(delay).into()),
+                retry_after => Err(AttemptError::Transient {
+                    error: error(),
+                    retry_after,
+                }),
+            },
+            _ => Err(error().into()),
         }
     }
 
-    async fn prepare(&self, request: &Request<'_>) -> Result<RequestBuilder, Failure> {
+    async fn prepare(&self, request: &Request<'_>) -> AttemptResult<RequestBuilder> {
         let prepared = self
             .http
             .request(request.method.clone(), request.url.clone());
@@ -305,7 +304,7 @@ impl Remote {
         })
     }
 
-    async fn token(&self, may_write: bool) -> Result<Option<String>, Failure> {
+    async fn token(&self, may_write: bool) -> AttemptResult<Option<String>> {
         if let Some(token) = self
             .token
             .borrow()
@@ -328,7 +327,7 @@ impl Remote {
     }
 
     /// `None` if the registry has no tokens.
-    async fn new_token(&self, may_write: bool) -> Result<Option<String>, Failure> {
+    async fn new_token(&self, may_write: bool) -> AttemptResult<Option<String>> {
         let mut start = Request::new(Method::GET, self.base.clone(), "");
         start.url.set_path("/v2/");
         let (status, answer) = Self::exchange(&start, self.http.get(start.url.clone())).await?;
@@ -345,9 +344,7 @@ impl Remote {
         };
         let request = Request::new(
             Method::GET,
-            service
-                .url(&self.base, &self.repository, may_write)
-                .map_err(Failure::Lasting)?,
+            service.url(&self.base, &self.repository, may_write)?,
             "",
         );
         let (status, answer) = Self::exchange(
@@ -366,11 +363,8 @@ impl Remote {
             .ok_or_else(|| self.wrong_login())
     }
 
-    fn wrong_login(&self) -> Failure {
-        Failure::Lasting(format!(
-            "it demands another login; run `docker login {}`",
-            self.host
-        ))
+    fn wrong_login(&self) -> AttemptError<RequestError> {
+        RequestError::Unauthorized(self.host.clone()).into()
     }
 }
 
@@ -396,17 +390,4 @@ async fn expects_tls(client: &reqwest::Client, plain: &Url) -> bool {
         Ok(answer) => answer.status() == StatusCode::BAD_REQUEST,
         Err(_) => true,
     }
-}
-
-/// The value of `Retry-After` is a number of seconds or a time.
-fn retry_after(text: &str) -> Option<Duration> {
-    let until = || {
-        chrono::DateTime::parse_from_rfc2822(text)
-            .ok()
-            .map(|time| time.timestamp() - chrono::Utc::now().timestamp())
-    };
-    text.parse()
-        .ok()
-        .or_else(|| Some(u64::try_from(until()?).unwrap_or_default()))
-        .map(Duration::from_secs)
 }

@@ -57,8 +57,10 @@ impl IdentitySigner {
             }
             None => SigningServices::from_embedded(SigstoreInstance::PublicGood),
         };
-        let client = reqwest::Client::builder()
+        let client = runi_http::ClientBuilder::default()
             .timeout(TIMEOUT)
+            .follow_redirects()
+            .async_config()
             .build()
             .map_err(failed)?;
         let signer = Self {

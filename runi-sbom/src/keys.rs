@@ -1,7 +1,6 @@
 //! ECDSA keys on the curve P-256, in the formats of OpenSSL: PKCS#8 for private keys, SubjectPublicKeyInfo for public ones.
 
 use crate::error::ArtifactError;
-use crate::oci::hex;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use p256::ecdsa::signature::{Signer, Verifier};
@@ -143,7 +142,7 @@ impl PublicKey {
     /// The first half of its SHA-256 in hex digits, for names of files.
     #[must_use]
     pub fn fingerprint(self) -> String {
-        hex(&Sha256::digest(self.to_der()))
+        hex::encode(Sha256::digest(self.to_der()))
             .chars()
             .take(32)
             .collect()

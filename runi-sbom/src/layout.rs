@@ -4,7 +4,7 @@
 //! interrupted can start again.
 
 use crate::error::ArtifactError;
-use crate::oci::{Descriptor, Digest, EMPTY_CONFIG, Index, MANIFEST, Manifest, PIPELINE, hex};
+use crate::oci::{Descriptor, Digest, EMPTY_CONFIG, Index, MANIFEST, Manifest, PIPELINE};
 use runi_model::scalar::Version;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -382,7 +382,7 @@ impl<R: Read, F: FnMut(&[u8])> Read for Tee<R, F> {
 }
 
 fn compare(blob: &Descriptor, size: u64, hasher: Sha256) -> Result<(), ArtifactError> {
-    if size != blob.size || hex(&hasher.finalize()) != blob.digest.hex() {
+    if size != blob.size || hex::encode(hasher.finalize()) != blob.digest.hex() {
         return Err(ArtifactError::damaged(
             blob.name(),
             format!("its content does not match its digest {}", blob.digest),

@@ -2,9 +2,10 @@
 //!
 //! The protocol is in <https://distribution.github.io/distribution/spec/auth/token/>.
 
+use crate::connection::RequestError;
 use docker_credential::DockerCredential;
 use reqwest::{RequestBuilder, Url};
-use std::net::IpAddr;
+use runi_http::is_loopback;
 
 pub(crate) enum Login {
     Anonymous,
@@ -77,24 +78,19 @@ impl TokenService {
         })
     }
 
-    /// Where to ask for a token. The error is a sentence about the registry.
+    /// Where to ask for a token.
     pub(crate) fn url(
         &self,
         registry: &Url,
         repository: &str,
         may_write: bool,
-    ) -> Result<Url, String> {
-        let is_safe = |url: &Url| url.scheme() == "https" || is_local(registry) && is_local(url);
-        let refused = || {
-            format!(
-                "it wants the login at `{}`, which is not an address with `https://`",
-                self.realm
-            )
-        };
+    ) -> Result<Url, RequestError> {
+        let is_safe =
+            |url: &Url| url.scheme() == "https" || is_loopback(registry) && is_loopback(url);
         let mut url = Url::parse(&self.realm)
             .ok()
             .filter(is_safe)
-            .ok_or_else(refused)?;
+            .ok_or_else(|| RequestError::InsecureTokenService(self.realm.clone()))?;
         let scope = format!(
             "repository:{repository}:{}",
             if may_write { "pull,push" } else { "pull" }
@@ -112,14 +108,4 @@ impl TokenService {
             .into_iter()
             .find_map(|name| Some(answer.get(name)?.as_str()?.to_owned()))
     }
-}
-
-/// Whether an address is on this machine. As for docker, a registry then needs no certificate.
-pub(crate) fn is_local(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default();
-    host == "localhost"
-        || host
-            .trim_matches(['[', ']'])
-            .parse::<IpAddr>()
-            .is_ok_and(|address| address.is_loopback())
 }

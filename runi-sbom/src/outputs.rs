@@ -2,7 +2,6 @@
 
 use crate::bundle::{Bundle, Signer};
 use crate::error::ArtifactError;
-use crate::oci::hex;
 use crate::statement::{Statement, Subject};
 use crate::verify::{Trust, trusted};
 use runi_model::record::{FileRecord, RunRecord};
@@ -33,7 +32,7 @@ fn digests(path: &Path) -> Result<BTreeMap<String, String>, ArtifactError> {
         blake3.update(part);
     }
     Ok(BTreeMap::from([
-        ("sha256".to_owned(), hex(&sha256.finalize())),
+        ("sha256".to_owned(), hex::encode(sha256.finalize())),
         ("blake3".to_owned(), blake3.finalize().to_string()),
     ]))
 }

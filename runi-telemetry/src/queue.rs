@@ -2,6 +2,7 @@
 
 use crate::settings::Signal;
 use crate::transport::{Message, Transport};
+use runi_http::RetryPolicy;
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,8 +11,7 @@ use std::time::{Duration, Instant};
 const MAX_WAITING: usize = 16 << 20;
 /// A request gets no further message above this size, in bytes.
 const FULL_REQUEST: usize = 1 << 20;
-/// The seconds before a message is sent again.
-const PAUSES: [u64; 5] = [1, 2, 4, 8, 16];
+const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_secs(1)).max_attempts(6);
 /// When the process is about to end, a pause takes at most this part of the remaining time. So all tries fit into it.
 const PART_OF_REST: u32 = 8;
 
@@ -132,21 +132,15 @@ impl Queue {
             let Some(request) = state.unwrap_or_else(PoisonError::into_inner).take(joins) else {
                 continue;
             };
-            let mut sent = transport.send(&request);
-            for pause in PAUSES {
-                let Some(asked) = sent.as_ref().err().and_then(|failure| failure.retry_after)
-                else {
-                    break;
-                };
-                std::thread::sleep(asked);
-                self.pause(Duration::from_secs(pause).saturating_sub(asked));
-                sent = transport.send(&request);
-            }
+
+            let sent =
+                RETRY.run_with_sleep(|_| transport.send(&request), |delay| self.pause(delay));
+
             let mut state = self.state();
             let messages = std::mem::take(&mut state.sending);
             match sent {
                 Ok(()) => state.delivery.sent += messages,
-                Err(failure) => state.lose(messages, failure.reason),
+                Err(error) => state.lose(messages, error.to_string()),
             }
             self.0.1.notify_all();
         }

@@ -1,17 +1,17 @@
 //! Sends one message to a receiver, and waits for its answer.
 
 use crate::otlp;
+use runi_http::{AttemptError, ClientBuilder, retry_after};
 use std::fmt;
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 use ureq::config::Config;
-use ureq::http::header::{CONTENT_TYPE, RETRY_AFTER};
-use ureq::http::{HeaderMap, Method, Request, Uri};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::http::header::CONTENT_TYPE;
+use ureq::http::{HeaderMap, Method, Request, StatusCode, Uri};
 use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{DefaultConnector, NextTimeout, time};
 use url::{Position, Url};
@@ -20,24 +20,10 @@ use url::{Position, Url};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The answer of Fluentd is much shorter.
 const MAX_ANSWER: usize = 1024;
-/// The longest pause that a receiver can ask for, in seconds.
-const MAX_RETRY_AFTER: u64 = 60;
+/// The longest delay that a receiver can ask for.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The size of each buffer of a connection, in bytes. The headers have to fit. The usual size takes longer to clear than a message to send.
 const BUFFER: usize = 32 << 10;
-
-/// The certificates of the system. They are read once for all receivers.
-static ROOTS: LazyLock<RootCerts> = LazyLock::new(|| {
-    let system = rustls_native_certs::load_native_certs().certs;
-    match system.is_empty() {
-        true => RootCerts::WebPki,
-        false => RootCerts::Specific(Arc::new(
-            system
-                .iter()
-                .map(|root| Certificate::from_der(root).to_owned())
-                .collect(),
-        )),
-    }
-});
 
 pub(crate) struct Message {
     /// The rest of the path for HTTP, and the id of the chunk for Fluentd.
@@ -71,26 +57,17 @@ pub(crate) struct Http {
     pub agent: OnceLock<ureq::Agent>,
 }
 
-pub(crate) struct Failure {
-    pub reason: String,
-    /// The shortest pause after which the same message may be accepted. `None` if it must not be sent again.
-    pub retry_after: Option<Duration>,
-}
-
-impl Failure {
-    fn transient(reason: impl ToString) -> Self {
-        Self {
-            reason: reason.to_string(),
-            retry_after: Some(Duration::ZERO),
-        }
-    }
-
-    fn lasting(reason: impl ToString) -> Self {
-        Self {
-            reason: reason.to_string(),
-            retry_after: None,
-        }
-    }
+/// Why a receiver did not accept a message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExportError {
+    #[error(transparent)]
+    Io(io::Error),
+    #[error(transparent)]
+    Http(ureq::Error),
+    #[error("the answer is {0}")]
+    Status(StatusCode),
+    #[error("the receiver has rejected {0} of the spans or log records")]
+    PartialSuccess(i64),
 }
 
 /// Users, queries and headers can have passwords.
@@ -123,30 +100,37 @@ impl Transport {
         }
     }
 
-    pub(crate) fn send(&self, message: &Message) -> Result<(), Failure> {
+    pub(crate) fn send(&self, message: &Message) -> Result<(), AttemptError<ExportError>> {
         match self {
             Self::Http(http) => http.send(message),
-            Self::Fluent(address) => forward(address, message).map_err(Failure::transient),
+            Self::Fluent(address) => forward(address, message)
+                .map_err(ExportError::Io)
+                .map_err(AttemptError::transient),
             Self::File(path) => {
                 let file = OpenOptions::new().create(true).append(true).open(path);
                 file.and_then(|mut file| file.write_all(&message.body))
-                    .map_err(Failure::transient)
+                    .map_err(ExportError::Io)
+                    .map_err(AttemptError::transient)
             }
         }
     }
 }
 
 impl Http {
-    fn send(&self, message: &Message) -> Result<(), Failure> {
+    fn send(&self, message: &Message) -> Result<(), AttemptError<ExportError>> {
         let mut url = self.url.clone();
         url.set_path(&format!("{}{}", self.url.path(), message.key));
         let request = Request::builder()
             .method(self.method.clone())
             .uri(url.as_str())
             .body(message.body.as_slice());
-        let mut request = request.map_err(Failure::lasting)?;
+        let mut request = request.map_err(|error| ExportError::Http(error.into()))?;
         *request.headers_mut() = self.headers.clone();
-        let mut answer = self.agent().run(request).map_err(Failure::transient)?;
+        let mut answer = self
+            .agent()
+            .run(request)
+            .map_err(ExportError::Http)
+            .map_err(AttemptError::transient)?;
         // The connection can be used again only after the body was read.
         let body = answer.body_mut().read_to_vec().unwrap_or_default();
         let (status, is_otlp) = (
@@ -157,40 +141,30 @@ impl Http {
         );
         if status.is_success() {
             return match otlp::rejected(&body).filter(|_| is_otlp) {
-                Some(items) => Err(Failure::lasting(format!(
-                    "the receiver has rejected {items} of the spans or log records"
-                ))),
+                Some(items) => Err(ExportError::PartialSuccess(items).into()),
                 None => Ok(()),
             };
         }
         // OTLP forbids another try after any other status.
         let is_transient =
             matches!(status.as_u16(), 429 | 502..=504) || (status.is_server_error() && !is_otlp);
-        let asked = answer
-            .headers()
-            .get(RETRY_AFTER)
-            .and_then(|seconds| seconds.to_str().ok()?.parse::<u64>().ok());
-        let pause = Duration::from_secs(asked.unwrap_or_default().min(MAX_RETRY_AFTER));
-        Err(Failure {
-            reason: format!("the answer is {status}"),
-            retry_after: is_transient.then_some(pause),
+        let error = ExportError::Status(status);
+        if !is_transient {
+            return Err(AttemptError::Permanent(error));
+        }
+        Err(AttemptError::Transient {
+            error,
+            retry_after: retry_after(answer.headers()).min(MAX_RETRY_AFTER),
         })
     }
 
     fn agent(&self) -> &ureq::Agent {
         self.agent.get_or_init(|| {
-            let roots = if self.url.scheme() == "https" {
-                ROOTS.clone()
-            } else {
-                RootCerts::WebPki
-            };
-            let config = ureq::Agent::config_builder()
-                .timeout_global(Some(self.timeout))
-                .max_redirects(0)
-                .http_status_as_error(false);
-            let config = config.input_buffer_size(BUFFER).output_buffer_size(BUFFER);
-            let config = config
-                .tls_config(TlsConfig::builder().root_certs(roots).build())
+            let config = ClientBuilder::for_url(self.url.as_str())
+                .timeout(self.timeout)
+                .blocking_config()
+                .input_buffer_size(BUFFER)
+                .output_buffer_size(BUFFER)
                 .build();
             ureq::Agent::with_parts(config, DefaultConnector::default(), InThisThread)
         })

@@ -350,7 +350,7 @@ fn agent(agent: Agent) -> Vec<String> {
             used.cpu_milli as f64 / 1000.0,
             capacity.cpu_milli as f64 / 1000.0
         ),
-        format!("{} of {} MB", used.memory >> 20, capacity.memory >> 20),
+        format!("{} of {} MiB", used.memory >> 20, capacity.memory >> 20),
         agent.herds.join(" ").replace('*', "all herds"),
         labels.join(" "),
         agent.taints.join(" "),

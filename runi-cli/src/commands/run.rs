@@ -73,7 +73,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "N")]
     pub workers: Option<NonZeroUsize>,
     /// Memory for joins, sorts and aggregates before they spill to disk, such as 512MB; also limits the size of computed values
-    #[arg(long, value_name = "SIZE", default_value = "1GB", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_memory)]
     pub memory: usize,
     /// Continue after a scenario failed, but skip those that depend on it
     #[arg(long)]
@@ -483,26 +483,11 @@ pub(super) fn reason(scenario: &NotRun) -> String {
     }
 }
 
-/// Parses a size such as `512MB`, `1GB` or `65536`.
-fn parse_size(text: &str) -> Result<usize, String> {
-    const EXPECTED: &str = "expected a whole number with a unit: B, KB, MB or GB";
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let factor: usize = match unit.trim().to_ascii_uppercase().as_str() {
-        "" | "B" => 1,
-        "K" | "KB" | "KIB" => 1 << 10,
-        "M" | "MB" | "MIB" => 1 << 20,
-        "G" | "GB" | "GIB" => 1 << 30,
-        _ => return Err(EXPECTED.to_owned()),
-    };
-    let size = number
-        .parse::<usize>()
-        .ok()
-        .and_then(|number| number.checked_mul(factor))
-        .ok_or(EXPECTED)?;
-    if size < 16 << 20 {
-        Err("must be at least 16MB".to_owned())
-    } else {
-        Ok(size)
+/// Parses the value of `--memory` into bytes.
+fn parse_memory(text: &str) -> Result<usize, &'static str> {
+    match runi_model::size::parse_bytes(text).and_then(|bytes| usize::try_from(bytes).ok()) {
+        None => Err("expected a whole number with a unit, such as 500MB or 2GiB"),
+        Some(..16_000_000) => Err("must be at least 16MB"),
+        Some(bytes) => Ok(bytes),
     }
 }

@@ -8,10 +8,14 @@ use std::process::Command;
 const ARROWS: &[(&str, &[&str])] = &[
     ("runi-model", &[]),
     ("runi-state", &[]),
+    ("runi-http", &[]),
     ("runi-lang", &["runi-model", "runi-state"]),
     ("runi-diff", &["runi-model", "runi-lang"]),
-    ("runi-plugin", &["runi-model"]),
-    ("runi-engine", &["runi-model", "runi-state", "runi-plugin"]),
+    ("runi-plugin", &["runi-model", "runi-http"]),
+    (
+        "runi-engine",
+        &["runi-model", "runi-http", "runi-state", "runi-plugin"],
+    ),
     ("runi-interop", &["runi-model", "runi-lang", "runi-engine"]),
     ("runi-emit", &["runi-model", "runi-engine"]),
     (
@@ -30,8 +34,11 @@ const ARROWS: &[(&str, &[&str])] = &[
             "runi-test",
         ],
     ),
-    ("runi-sbom", &["runi-model", "runi-state", "runi-lang"]),
-    ("runi-telemetry", &["runi-model"]),
+    (
+        "runi-sbom",
+        &["runi-model", "runi-http", "runi-state", "runi-lang"],
+    ),
+    ("runi-telemetry", &["runi-model", "runi-http"]),
     ("runi-docs", &["runi-model"]),
     ("runi-api", &[]),
     ("runi-catalog", &["runi-model", "runi-state", "runi-api"]),
@@ -39,6 +46,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "runi-cluster",
         &[
             "runi-model",
+            "runi-http",
             "runi-state",
             "runi-lang",
             "runi-sbom",
@@ -51,6 +59,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "runi-agent",
         &[
             "runi-model",
+            "runi-http",
             "runi-state",
             "runi-sbom",
             "runi-telemetry",
@@ -87,6 +96,8 @@ const HOMES: &[(&str, &[&str])] = &[
     ("datafusion", &["runi-engine"]),
     ("deltalake-core", &["runi-engine"]),
     ("gix", &["runi-diff"]),
+    ("backon", &["runi-http"]),
+    ("rustls-native-certs", &["runi-http"]),
     ("salsa", &["runi-lang"]),
     ("rowan", &["runi-lang"]),
     ("clap", &["runi-cli"]),

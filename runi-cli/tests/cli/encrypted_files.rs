@@ -94,9 +94,7 @@ fn everything_that_reads_a_file_again_uses_its_key() {
     // The key is in no output, log or plan.
     let plan = run(&space, &["compile", "--emit", "json", "--env", "prod"]).exits(0);
     let key = KEY.as_bytes();
-    let bytes: Vec<u8> = (0..32)
-        .map(|at| u8::from_str_radix(&KEY[2 * at..2 * at + 2], 16).unwrap())
-        .collect();
+    let bytes = hex::decode(KEY).unwrap();
     for text in [&second.stdout, &second.stderr, &plan.stdout] {
         assert!(!text.contains(KEY));
     }

@@ -717,3 +717,18 @@ fn misplaced_files_are_reported() {
             .stderr_has(&["`orders.dsl` is not read", "the workspace has no scenario"]);
     }
 }
+
+#[test]
+fn memory_units_mean_the_same_as_in_a_herd() {
+    let space = Space::rows("id,name\n1,a\n");
+    // The minimum is 16,000,000 bytes.
+    for (size, code) in [
+        ("16MB", 0),
+        ("16000000", 0),
+        ("15625KiB", 0),
+        ("15999999", 2),
+        ("15999kB", 2),
+    ] {
+        space.runi(&["run", "--memory", size]).exits(code);
+    }
+}

@@ -42,6 +42,7 @@ mod gate;
 mod generate;
 mod goldens;
 mod help;
+mod https;
 mod init_from;
 mod intervals;
 mod jobs;

@@ -148,10 +148,7 @@ fn hashes_are_equal_within_a_herd_and_need_its_key() {
 
 fn plain_sha256(text: &str) -> String {
     use sha2::Digest;
-    sha2::Sha256::digest(text.as_bytes())
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(sha2::Sha256::digest(text.as_bytes()))
 }
 
 fn plain_blake3(text: &str) -> String {

@@ -39,7 +39,7 @@ impl std::fmt::Display for Amount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{} {} and {} MB",
+            "{} {} and {} MiB",
             self.0 as f64 / 1000.0,
             if self.0 == 1000 { "core" } else { "cores" },
             self.1 >> 20

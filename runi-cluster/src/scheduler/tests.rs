@@ -78,7 +78,7 @@ fn the_fullest_agent_with_room_is_chosen() {
     assert_eq!([500, 1000, 3000].map(choose), ["c", "b", "a"].map(runs_on));
     assert_eq!(
         choose(5000),
-        "waits for a larger agent: it needs 5 cores and 0 MB"
+        "waits for a larger agent: it needs 5 cores and 0 MiB"
     );
     assert!(choose(u64::MAX).contains("larger"));
     let other = Node {

@@ -16,12 +16,7 @@ const MIN_KEY_LENGTH: usize = 16;
 const KEY: &str = "runi:key";
 
 fn bytes(text: &str) -> String {
-    format!(
-        "runi_sql.bytes('{}')",
-        text.bytes()
-            .map(|byte| format!("{byte:02x}"))
-            .collect::<String>()
-    )
+    format!("runi_sql.bytes('{}')", hex::encode(text))
 }
 
 impl Lowering<'_> {

@@ -71,7 +71,7 @@ use crate::source::{OpenSource, ReadOptions, SourceSpec};
 use arrow::array::RecordBatch;
 use runi_model::ir::{Location, OBJECT_SCHEMES, WriteMode};
 use std::collections::BTreeMap;
-use std::fmt::{Debug, Write as _};
+use std::fmt::Debug;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
@@ -203,13 +203,6 @@ fn in_use<K: Ord, V>(
     let new = Arc::new(new()?);
     all.insert(key, Arc::downgrade(&new));
     Ok(new)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    // Writing to a string cannot fail.
-    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-    text
 }
 
 /// What to do about a problem that may go away.

@@ -42,7 +42,7 @@ pub(super) fn authorities(url: &mut Url) -> io::Result<Option<Vec<CertificateDer
 /// The certificates in the file of `sslrootcert`, or those of the system.
 pub(super) fn certificates(file: Option<&str>) -> io::Result<Vec<CertificateDer<'static>>> {
     let Some(path) = file else {
-        return Ok(rustls_native_certs::load_native_certs().certs);
+        return Ok(runi_http::root_certificates().to_vec());
     };
     let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
     found.map_err(|error| invalid(format!("`sslrootcert={path}` cannot be read: {error}")))

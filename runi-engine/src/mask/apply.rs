@@ -1,7 +1,7 @@
 //! Applies masks to single columns.
 
 use super::canonical::visit;
-use super::keyed::{Digests, KeyedHash};
+use super::keyed::KeyedHash;
 use crate::error::EngineError;
 use arrow::array::{
     Array, ArrayData, ArrayRef, BooleanArray, LargeStringArray, ListArray, StringViewArray,
@@ -16,23 +16,19 @@ const REDACTED: &str = "***";
 
 /// Applies a keyed function to the canonical text of every value.
 pub(super) fn hash(array: &ArrayRef, function: &KeyedHash) -> Result<ArrayRef, EngineError> {
-    let mut digests = Digests::new(function, array.len());
+    let mut digests = Vec::with_capacity(array.len() * function.width());
     let mut ends = Vec::with_capacity(array.len() + 1);
     ends.push(0);
     visit(array, &mut |value| {
         if let Some(value) = value {
-            digests.push(value);
+            function.append(value, &mut digests);
         }
-        ends.push((digests.len() * function.width()) as i64);
+        ends.push(digests.len() as i64);
     })?;
     // 64-bit offsets, because a hash is longer than most values: the hashes of a batch may be too large for 32-bit offsets.
     let offsets = OffsetBuffer::new(ends.into());
-    let text = LargeStringArray::try_new(
-        offsets,
-        Buffer::from_vec(digests.texts()),
-        array.logical_nulls(),
-    )
-    .map_err(EngineError::engine("cannot mask a column"))?;
+    let text = LargeStringArray::try_new(offsets, Buffer::from_vec(digests), array.logical_nulls())
+        .map_err(EngineError::engine("cannot mask a column"))?;
     Ok(Arc::new(text))
 }
 

@@ -73,11 +73,7 @@ pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<()
         DataType::Utf8View => out.push_str(array.as_string_view().value(row)),
         DataType::Utf8 => out.push_str(array.as_string::<i32>().value(row)),
         DataType::LargeUtf8 => out.push_str(array.as_string::<i64>().value(row)),
-        DataType::BinaryView => array
-            .as_binary_view()
-            .value(row)
-            .iter()
-            .for_each(|byte| write_to(out, format_args!("{byte:02x}"))),
+        DataType::BinaryView => out.push_str(&hex::encode(array.as_binary_view().value(row))),
         DataType::Binary | DataType::LargeBinary | DataType::FixedSizeBinary(_) => {
             write(
                 &recast(&array.slice(row, 1), &DataType::BinaryView)?,

@@ -45,11 +45,7 @@ impl EncryptionKey {
                 .finalize()
         };
         let key = Zeroizing::new(<[u8; 32]>::from(derive(KEY_DOMAIN)));
-        let id = derive(ID_DOMAIN)
-            .iter()
-            .take(4)
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let id = hex::encode(&derive(ID_DOMAIN)[..4]);
         Self {
             cipher: AesGcmSiv::new((&*key).into()),
             id,

@@ -1,6 +1,5 @@
-//! The masks `hash` and `tokenise`: HMAC-SHA-256 of many short values under one key.
+//! The masks `hash` and `tokenise`: HMAC-SHA-256 ([RFC 2104](https://www.rfc-editor.org/rfc/rfc2104)).
 
-use super::lanes::{Block, LANES, LaneHmac, MAX_VALUE};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
@@ -70,8 +69,8 @@ impl MaskKey {
 /// A function that replaces values by texts of a fixed length.
 #[derive(Clone)]
 pub(super) struct KeyedHash {
-    short: LaneHmac,
-    long: Hmac<Sha256>,
+    /// Already keyed, and cloned for each value.
+    mac: Hmac<Sha256>,
     is_token: bool,
 }
 
@@ -92,8 +91,7 @@ impl KeyedHash {
 
     fn new(key: &[u8], is_token: bool) -> Option<Self> {
         Some(Self {
-            short: LaneHmac::new(key),
-            long: Hmac::new_from_slice(key).ok()?,
+            mac: Hmac::new_from_slice(key).ok()?,
             is_token,
         })
     }
@@ -102,86 +100,23 @@ impl KeyedHash {
     pub(super) fn width(&self) -> usize {
         if self.is_token { TOKEN_LEN } else { HASH_LEN }
     }
-}
 
-/// The digests of many values, in their order. Short values wait until all lanes are full.
-pub(super) struct Digests<'a> {
-    function: &'a KeyedHash,
-    digests: Vec<[u8; 32]>,
-    waiting: [Block; LANES],
-    /// The index in `digests` for each of the waiting values.
-    places: Vec<usize>,
-}
+    /// Appends the hash or token of `value`, which is [`Self::width`] bytes long.
+    pub(super) fn append(&self, value: &[u8], out: &mut Vec<u8>) {
+        let mut mac = self.mac.clone();
+        mac.update(value);
+        let digest = mac.finalize().into_bytes();
 
-impl<'a> Digests<'a> {
-    pub(super) fn new(function: &'a KeyedHash, values: usize) -> Self {
-        let waiting = [LaneHmac::pad(&[]); LANES];
-        Self {
-            function,
-            digests: Vec::with_capacity(values),
-            waiting,
-            places: Vec::with_capacity(LANES),
+        if self.is_token {
+            out.extend_from_slice(TOKEN_PREFIX);
+            base32(&digest, out);
+        } else {
+            let mut digits = [0; HASH_LEN];
+            // Cannot fail: the buffer is twice as long as the digest.
+            let _ = hex::encode_to_slice(digest, &mut digits);
+            out.extend_from_slice(&digits);
         }
     }
-
-    pub(super) fn len(&self) -> usize {
-        self.digests.len()
-    }
-
-    pub(super) fn push(&mut self, value: &[u8]) {
-        if value.len() > MAX_VALUE {
-            self.digests.push(
-                self.function
-                    .long
-                    .clone()
-                    .chain_update(value)
-                    .finalize()
-                    .into_bytes()
-                    .into(),
-            );
-            return;
-        }
-        self.waiting[self.places.len()] = LaneHmac::pad(value);
-        self.places.push(self.digests.len());
-        self.digests.push([0; 32]);
-        if self.places.len() == LANES {
-            self.hash_waiting();
-        }
-    }
-
-    fn hash_waiting(&mut self) {
-        for (place, digest) in self
-            .places
-            .drain(..)
-            .zip(self.function.short.digests(&self.waiting))
-        {
-            self.digests[place] = digest;
-        }
-    }
-
-    /// The texts, one after the other.
-    pub(super) fn texts(mut self) -> Vec<u8> {
-        self.hash_waiting();
-        let mut out = Vec::with_capacity(self.digests.len() * self.function.width());
-        for digest in &self.digests {
-            if self.function.is_token {
-                out.extend_from_slice(TOKEN_PREFIX);
-                base32(digest, &mut out);
-            } else {
-                out.extend_from_slice(&hex(digest));
-            }
-        }
-        out
-    }
-}
-
-fn hex(bytes: &[u8; 32]) -> [u8; HASH_LEN] {
-    let digit = |value: u8| value + if value < 10 { b'0' } else { b'a' - 10 };
-    let mut digits = [0; HASH_LEN];
-    for (pair, byte) in digits.chunks_exact_mut(2).zip(bytes) {
-        pair.copy_from_slice(&[digit(byte >> 4), digit(byte & 15)]);
-    }
-    digits
 }
 
 /// The first 26 digits of RFC 4648 base 32, in lower case.

@@ -21,7 +21,6 @@ pub mod canonical;
 mod encrypt;
 mod generalise;
 mod keyed;
-mod lanes;
 mod plan;
 
 pub use encrypt::{EncryptionKey, Unreadable, decrypt};

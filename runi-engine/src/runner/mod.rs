@@ -10,6 +10,7 @@ use crate::error::{Blame, EngineError};
 use crate::run::{Progress, RunOptions, RunOutcome, catch_up, run};
 use early::EarlyRun;
 use order::Order;
+use runi_http::RetryPolicy;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRun, NotRunReason, RunStatus};
 use std::collections::BTreeMap;
@@ -175,7 +176,8 @@ fn with_retries(
     on_event: &mut dyn FnMut(Event<'_>),
     batches: &mut Vec<RunOutcome>,
 ) -> RunOutcome {
-    let (mut failures, mut waits) = (0, 0);
+    let mut failures = 0;
+    let mut lock_backoff = LOCK_RETRY.backoff();
     loop {
         let outcome = if pipeline.stream.is_some() && options.recorded {
             catch_up(pipeline, options, on_event, batches)
@@ -204,8 +206,7 @@ fn with_retries(
             outcome
         };
         let wait = if options.waits && matches!(outcome.error, Some(EngineError::Busy { .. })) {
-            waits += 1;
-            Duration::from_secs(1 << waits.min(LONGEST_WAIT))
+            lock_backoff.next_delay()
         } else {
             let Some(wait) = next_attempt(pipeline, &outcome, failures) else {
                 return outcome;
@@ -224,8 +225,9 @@ fn with_retries(
     }
 }
 
-/// The greatest exponent of 2 for the seconds until a run tries again to write its outputs.
-const LONGEST_WAIT: u32 = 5;
+/// For a run whose outputs are locked by another run.
+const LOCK_RETRY: RetryPolicy =
+    RetryPolicy::exponential(Duration::from_secs(2)).max_delay(Duration::from_secs(32));
 
 /// How long to wait before a failed run starts again. `None` if it does not: errors in the data would only come again.
 fn next_attempt(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Option<Duration> {
@@ -234,6 +236,11 @@ fn next_attempt(pipeline: &Pipeline, outcome: &RunOutcome, failures: u32) -> Opt
     let may_go_away = outcome.error.as_ref().is_some_and(|error| {
         error.blame() == Blame::Environment && !matches!(error, EngineError::SliceLost { .. })
     });
-    may_go_away
-        .then(|| Duration::from_millis(retry.backoff.ms.saturating_mul(1 << failures.min(16))))
+    if !may_go_away {
+        return None;
+    }
+
+    RetryPolicy::exponential(Duration::from_millis(retry.backoff.ms))
+        .backoff()
+        .nth(failures.min(16) as usize)
 }

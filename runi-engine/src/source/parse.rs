@@ -313,12 +313,7 @@ fn offset_at(wall: i64, tz: Tz) -> Option<i32> {
 }
 
 pub(super) fn hex(bytes: &[u8]) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let pairs = bytes.chunks(2).map(|pair| match pair {
-        [high, low] => Some(digit(*high)? << 4 | digit(*low)?),
-        _ => None,
-    });
-    pairs.collect()
+    hex::decode(bytes).ok()
 }
 
 #[cfg(test)]

@@ -181,7 +181,7 @@ proptest! {
         let expected = values.iter().map(|value| value.as_ref().map(|value| {
             let mut hmac = Hmac::<Sha256>::new_from_slice(&key).unwrap();
             hmac.update(value.as_bytes());
-            hmac.finalize().into_bytes().iter().map(|byte| format!("{byte:02x}")).collect::<String>()
+            hex::encode(hmac.finalize().into_bytes())
         }));
         prop_assert_eq!(texts(&hashes), expected.collect::<Vec<_>>());
     }

@@ -12,7 +12,7 @@ use crate::ast::{
 use crate::syntax::SyntaxKind;
 use crate::syntax::tags::TagPlace;
 use crate::syntax::text::unquote;
-use crate::workspace::herd::{parse_bytes, parse_cpu};
+use crate::workspace::herd::parse_cpu;
 use rowan::{TextRange, TextSize};
 use runi_model::contract::Accept;
 use runi_model::diagnostics::nearest_word;
@@ -20,6 +20,7 @@ use runi_model::diagnostics::syntax as codes;
 use runi_model::interval::IntervalUnit;
 use runi_model::ir::{AlertEvent, Priority, Resources, Retry, SyntheticNode};
 use runi_model::scalar::Duration;
+use runi_model::size::parse_bytes;
 
 /// The contents of the tags above an item.
 #[derive(Default)]

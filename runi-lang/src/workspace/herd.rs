@@ -7,6 +7,7 @@ use super::processing::Processing;
 use super::toml_reader::{Reader, span_of};
 use runi_model::diagnostic::{Diagnostic, Place, TextRange};
 use runi_model::diagnostics::workspace as problems;
+use runi_model::size::parse_bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use toml::de::{DeTable, DeValue};
@@ -386,26 +387,6 @@ pub fn parse_cpu(text: &str) -> Option<u64> {
         .ok()?
         .checked_mul(1000)?
         .checked_add(format!("{rest:0<3}").parse().ok()?)
-}
-
-/// Converts `1024`, `10MB` and `512MiB` to bytes.
-#[must_use]
-pub fn parse_bytes(text: &str) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let factor: u64 = match unit.trim() {
-        "" | "B" => 1,
-        "kB" | "KB" => 1_000,
-        "MB" => 1_000_000,
-        "GB" => 1_000_000_000,
-        "TB" => 1_000_000_000_000,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        "TiB" => 1 << 40,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
 #[cfg(test)]

@@ -359,7 +359,7 @@ fn a_run_that_needs_too_much_memory_says_so() {
     let cluster = Cluster::start(root);
     let failed = cluster.run(root, &["apply", "--wait"]);
     assert!(
-        errors(&failed).contains("needs more memory than the 8 MB"),
+        errors(&failed).contains("needs more memory than the 8 MiB"),
         "{}",
         errors(&failed)
     );

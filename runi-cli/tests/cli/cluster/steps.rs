@@ -100,7 +100,7 @@ fn a_step_without_enough_memory_is_named() {
     let run = eventually("the end of the run", || cluster.ended_run(root));
     assert_eq!(
         run["reason"],
-        "its step `Long` has failed: it needs more memory than the 8 MB that it may use"
+        "its step `Long` has failed: it needs more memory than the 8 MiB that it may use"
     );
     assert!(
         run["usage"][0]["cause"] == "memory"

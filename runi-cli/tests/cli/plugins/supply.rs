@@ -61,10 +61,7 @@ fn an_artifact_has_its_plugins_and_lists_them() {
         .iter()
         .find(|component| component["bom-ref"] == "plugin:echo")
         .unwrap();
-    let sha256: String = Sha256::digest(space.bytes(CODE))
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let sha256: String = hex::encode(Sha256::digest(space.bytes(CODE)));
     assert_eq!(
         [
             &plugin["version"],

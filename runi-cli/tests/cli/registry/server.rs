@@ -129,15 +129,7 @@ fn answer(mut stream: TcpStream, state: &mut State) {
         .strip_prefix("/v2/acme/")
         .and_then(|path| path.split_once('/'))
         .unwrap_or_default();
-    let digest = |bytes: &[u8]| {
-        format!(
-            "sha256:{}",
-            sha2::Sha256::digest(bytes)
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect::<String>()
-        )
-    };
+    let digest = |bytes: &[u8]| format!("sha256:{}", hex::encode(sha2::Sha256::digest(bytes)));
     let failed = if let Some(Answer::Status(status)) = fault {
         Some(status)
     } else {

@@ -136,11 +136,7 @@ fn with_raw_entries(entries: &[(&str, &[u8], &[u8])]) -> TestRepository {
         raw.extend_from_slice(format!("{mode} ").as_bytes());
         raw.extend_from_slice(name);
         raw.push(0);
-        raw.extend(
-            (0..40)
-                .step_by(2)
-                .map(|at| u8::from_str_radix(&id[at..at + 2], 16).unwrap()),
-        );
+        raw.extend(hex::decode(&id[..40]).unwrap());
     }
     let contracts = repo.git_with_input(
         &["hash-object", "-w", "-t", "tree", "--literally", "--stdin"],

@@ -4,7 +4,7 @@
 use super::session::{Access, Column, LOAD, Relation, Session, Values};
 use super::site::{Address, Site};
 use super::{Shared, in_use, spelling, values};
-use crate::connector::{DataFile, ReadAt, hex};
+use crate::connector::{DataFile, ReadAt};
 use crate::error::EngineError;
 use crate::sink::TempDirectory;
 use crate::source::postgres::{Columns, Encoding};
@@ -169,7 +169,9 @@ fn copy(
             }
             to.write_all(&count.to_be_bytes())?;
             for (cell, (_, ty)) in cells.iter().zip(&columns) {
-                let digits = cell.filter(|_| *ty == Some(DataType::BinaryView)).map(hex);
+                let digits = cell
+                    .filter(|_| *ty == Some(DataType::BinaryView))
+                    .map(hex::encode);
                 let text = digits.as_deref().map(str::as_bytes).or(*cell);
                 let length = text
                     .map_or(Ok(-1), |text| i32::try_from(text.len()))

@@ -10,6 +10,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::producer::{BaseProducer, DeliveryResult, ProducerContext};
 use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
+use runi_http::RetryPolicy;
 use runi_model::diagnostics::kafka::{ACCESS_DENIED, BROKERS_UNREACHABLE, NO_TLS};
 use runi_model::ir::Brokers;
 use std::collections::BTreeMap;
@@ -17,8 +18,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// The milliseconds for each try of a question. The first ones are short, because librdkafka waits until the end even if the login has failed.
-const TRIES: [u64; 6] = [250, 500, 1000, 2000, 4000, 12_000];
+/// The delays serve as request timeouts. They start short, because librdkafka waits for the whole
+/// timeout even after authentication has failed.
+const METADATA_RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(300));
+const METADATA_ATTEMPTS: usize = 6;
 
 /// Brokers that all refuse connections get this time to come back.
 pub(super) const RESTART: Duration = Duration::from_millis(1500);
@@ -212,7 +215,7 @@ impl Cluster {
     /// Repeats a question until the brokers answer it, or until waiting is useless.
     fn ask<T>(&self, question: impl Fn(Duration) -> KafkaResult<T>) -> Result<T, EngineError> {
         let (events, start, mut last) = (self.asker.context(), Instant::now(), None);
-        for timeout in TRIES.map(Duration::from_millis) {
+        for timeout in METADATA_RETRY.backoff().take(METADATA_ATTEMPTS) {
             let asked = Instant::now();
             let answer = question(timeout);
             while self.asker.poll(Duration::ZERO).is_some() {}

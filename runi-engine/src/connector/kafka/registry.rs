@@ -6,6 +6,7 @@ use crate::lock;
 use crate::source::messages::Writer;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use runi_http::ClientBuilder;
 use runi_model::diagnostics::kafka::REGISTRY_FAILED;
 use runi_model::ir::MessageFormat;
 use serde::Deserialize;
@@ -14,7 +15,6 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use zeroize::Zeroizing;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -88,34 +88,13 @@ impl Registry {
             .unwrap_or(("", rest));
         let login =
             password.map(|password| Zeroizing::new([user.as_bytes(), b":", password].concat()));
-        let system = if scheme == "https" {
-            rustls_native_certs::load_native_certs().certs
-        } else {
-            Vec::new()
-        };
-        let roots = match system.is_empty() {
-            true => RootCerts::WebPki,
-            false => RootCerts::Specific(Arc::new(
-                system
-                    .iter()
-                    .map(|root| Certificate::from_der(root).to_owned())
-                    .collect(),
-            )),
-        };
-        // A redirect could lead the password to another server.
-        let config = ureq::Agent::config_builder()
-            .timeout_global(Some(TIMEOUT))
-            .max_redirects(0)
-            .http_status_as_error(false);
+        let url = format!("{scheme}://{}", rest.trim_end_matches('/'));
+
         Self {
-            url: format!("{scheme}://{}", rest.trim_end_matches('/')),
+            agent: ClientBuilder::for_url(&url).timeout(TIMEOUT).blocking(),
+            url,
             authorization: login
                 .map(|login| Zeroizing::new(format!("Basic {}", STANDARD.encode(&*login)))),
-            agent: ureq::Agent::new_with_config(
-                config
-                    .tls_config(TlsConfig::builder().root_certs(roots).build())
-                    .build(),
-            ),
             writers: Mutex::default(),
             registered: Mutex::default(),
         }

@@ -4,7 +4,6 @@
 
 use super::session::Session;
 use super::{Table, catalog};
-use crate::connector::hex;
 use crate::error::EngineError;
 use crate::sink::NewPosition;
 use serde::{Deserialize, Serialize};
@@ -62,7 +61,7 @@ impl Position {
         Self {
             series,
             id: new.id,
-            hex: hex(&new.bytes),
+            hex: hex::encode(&new.bytes),
         }
     }
 

@@ -4,6 +4,7 @@ use super::Stream;
 use crate::error::{Blame, EngineError};
 use crate::run::{Progress, RunOptions, RunOutcome};
 use crate::runner::Event;
+use runi_http::RetryPolicy;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunStatus, StreamRecord};
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use std::time::{Duration, Instant};
 
 /// A stream that has caught up starts a step this often. So records that arrive in between share a commit.
 const TICK: Duration = Duration::from_millis(250);
-/// The longest time between two attempts after errors.
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
+const BATCH_RETRY: RetryPolicy =
+    RetryPolicy::exponential(Duration::from_millis(500)).max_delay(Duration::from_secs(60));
 
 /// Processes the records that are there now. Returns the outcome of the last batch, and adds the others to `earlier`.
 pub(crate) fn catch_up(
@@ -60,7 +61,7 @@ pub fn follow_watched(
     on_step: &mut dyn FnMut(StreamRecord),
 ) -> Option<Blame> {
     let mut stream = Stream::new(pipeline, options.clone(), true);
-    let mut backoff = TICK;
+    let mut backoff = BATCH_RETRY.backoff();
     while !options.interrupt.load(Relaxed) {
         let started = Instant::now();
         let mut until = started + TICK;
@@ -75,12 +76,12 @@ pub fn follow_watched(
                     on_batch(outcome, None);
                     return Some(blame);
                 }
-                backoff = (backoff * 2).min(LONGEST_WAIT);
-                until = Instant::now() + backoff;
-                on_batch(outcome, Some(backoff));
+                let delay = backoff.next_delay();
+                until = Instant::now() + delay;
+                on_batch(outcome, Some(delay));
             }
             Some(outcome) => {
-                backoff = TICK;
+                backoff = BATCH_RETRY.backoff();
                 on_batch(outcome, None);
             }
             None => {}

@@ -46,19 +46,8 @@ pub(super) fn key(name: &str, out: &mut Vec<u8>) {
 }
 
 pub(super) fn hex(bytes: &[u8], out: &mut Vec<u8>) {
-    let digit = |half: u8| {
-        if half < 10 {
-            b'0' + half
-        } else {
-            b'a' + half - 10
-        }
-    };
     out.push(b'"');
-    out.extend(
-        bytes
-            .iter()
-            .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]),
-    );
+    out.extend_from_slice(hex::encode(bytes).as_bytes());
     out.push(b'"');
 }
 

@@ -22,11 +22,7 @@ const KEY: [u8; 32] = *b"0123456789abcdef0123456789ABCDEF";
 
 /// Connectors for which `secret://keys/NAME` is the file `NAME`.
 fn connectors(root: &Path) -> Connectors {
-    std::fs::write(
-        root.join("ours"),
-        KEY.map(|byte| format!("{byte:02x}")).concat(),
-    )
-    .unwrap();
+    std::fs::write(root.join("ours"), hex::encode(KEY)).unwrap();
     std::fs::write(root.join("other"), "00".repeat(32)).unwrap();
     std::fs::write(root.join("weak"), "hunter2").unwrap();
     Connectors::default().with_secrets(root, |reference| {

@@ -36,12 +36,7 @@ fn to_contract_value(value: &Value, ty: &DataType) -> Option<Value> {
             Value::from((number.as_i64()? == 0).then_some("00:00:00")?)
         }
         (Value::String(_), DataType::String | DataType::Enum(_)) => value.clone(),
-        (Value::String(text), DataType::Binary) => Value::from(
-            bytes(text)?
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect::<String>(),
-        ),
+        (Value::String(text), DataType::Binary) => Value::from(hex::encode(bytes(text)?)),
         (Value::String(text), DataType::Decimal { scale, .. }) => {
             Value::from(decimal(&bytes(text)?, *scale)?)
         }

@@ -520,12 +520,7 @@ fn default_sql(descriptor: &FieldDescriptor, ty: &DataType) -> Option<String> {
         (Value::String(text), DataType::String) if !text.contains(['\n', '\r', '\0']) => {
             literal(&text)
         }
-        (Value::Bytes(bytes), DataType::Binary) => literal(
-            &bytes
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect::<String>(),
-        ),
+        (Value::Bytes(bytes), DataType::Binary) => literal(&hex::encode(bytes)),
         (Value::EnumNumber(number), DataType::Enum(_)) => {
             let Kind::Enum(kind) = descriptor.kind() else {
                 return None;

@@ -1,11 +1,11 @@
 //! `[plugins]`: which plugins the workspace uses, and what they may use.
 
 use super::is_package_name;
-use crate::workspace::herd::parse_bytes;
 use crate::workspace::plugin::is_plain_path;
 use crate::workspace::toml_reader::Reader;
 use runi_model::ir::PluginLimits;
 use runi_model::scalar::Duration;
+use runi_model::size::parse_bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use toml::de::DeTable;

@@ -1,6 +1,6 @@
 //! A session in the protocol that the drivers of Snowflake speak: JSON over HTTPS.
 
-use super::http::{ANSWER, Http, Patience, TRIES, invalid_answer};
+use super::http::{Http, RequestKind, invalid_answer};
 use super::login;
 use crate::connector::LATER;
 use crate::connector::databases::session::refused;
@@ -25,12 +25,6 @@ const DOES_NOT_EXIST: &str = "002003";
 const JSON: &str = "application/json";
 /// Allows results in Arrow.
 const RESULTS: &str = "application/snowflake";
-
-const USUAL: Patience = Patience(TRIES, ANSWER);
-/// A wrong address is more likely than an outage, and nothing is lost yet.
-const FOR_LOGIN: Patience = Patience(4, ANSWER);
-/// For requests without which the server only takes longer to clean up.
-const ONCE: Patience = Patience(1, Duration::from_secs(5));
 
 /// How often a statement in progress is checked. The server itself lets most of these requests wait.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -85,7 +79,7 @@ struct Call<'a> {
     url: Url,
     body: Option<&'a Value>,
     accept: &'static str,
-    patience: Patience,
+    kind: RequestKind,
 }
 
 impl<'a> Call<'a> {
@@ -104,7 +98,7 @@ impl<'a> Call<'a> {
             url: url.ok_or_else(invalid_answer)?,
             body,
             accept: JSON,
-            patience: USUAL,
+            kind: RequestKind::Statement,
         })
     }
 
@@ -112,7 +106,7 @@ impl<'a> Call<'a> {
     fn send(&self, http: &Http, token: Option<&str>) -> io::Result<Answer> {
         let body = Zeroizing::new(self.body.map(Value::to_string).unwrap_or_default());
         let start = chrono::Utc::now().timestamp_millis().to_string();
-        let answer = http.send(self.patience, |earlier| {
+        let answer = http.send(self.kind, |earlier| {
             let mut url = self.url.clone();
             url.query_pairs_mut()
                 .append_pair("request_guid", &Uuid::new_v4().to_string());
@@ -151,7 +145,7 @@ impl Client {
         settings.extend(url.warehouse.as_deref().map(|name| ("warehouse", name)));
         settings.extend(url.role.as_deref().map(|name| ("roleName", name)));
         let call = Call {
-            patience: FOR_LOGIN,
+            kind: RequestKind::Login,
             ..Call::new(&http, "/session/v1/login-request", &settings, Some(&body))?
         };
         let Answer {
@@ -204,7 +198,7 @@ impl Client {
                 Uuid::new_v4().to_string(),
             );
             let renewal = Call {
-                patience: call.patience,
+                kind: call.kind,
                 ..Call::new(
                     &self.http,
                     "/session/token-request",
@@ -312,7 +306,7 @@ impl Client {
     fn tell(&self, path: &str, settings: &[(&str, &str)], body: &Value) {
         if let Err(error) = Call::new(&self.http, path, settings, Some(body)).and_then(|call| {
             self.call(&Call {
-                patience: ONCE,
+                kind: RequestKind::Cleanup,
                 ..call
             })
         }) {

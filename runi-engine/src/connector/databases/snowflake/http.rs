@@ -1,29 +1,22 @@
-//! Requests to Snowflake and to its stores. Those that fail for a passing cause are sent again.
+//! HTTP requests to Snowflake and its stages, with retries.
 
 use crate::connector::{LATER, tls};
+use runi_http::{AttemptError, ClientBuilder, RetryPolicy, is_loopback};
 use runi_model::ir::SnowflakeUrl;
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
 use std::time::Duration;
 use ureq::http::{Request, StatusCode};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use url::Url;
 
-const CONNECT: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The server answers within 45 seconds, even if a statement is still in progress.
-pub(super) const ANSWER: Duration = Duration::from_secs(90);
+/// Waits about a minute in total.
+const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(250)).max_attempts(9);
 
-/// How long a piece of a result or of an upload may take.
-pub(super) const TRANSFER: Duration = Duration::from_secs(600);
-
-/// The pause doubles after each try, so all of them wait for about a minute.
-pub(super) const TRIES: u32 = 9;
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-
-/// The drivers of Snowflake also repeat a request after these statuses. Their cause often lasts, so they get fewer tries.
-const MAY_PASS: [u16; 5] = [307, 308, 400, 403, 405];
-const FEW_TRIES: u32 = 5;
+/// Snowflake's drivers also retry these statuses. They are often permanent, so they get fewer
+/// retries.
+const AMBIGUOUS_STATUSES: [u16; 5] = [307, 308, 400, 403, 405];
+const AMBIGUOUS_RETRIES: u32 = 4;
 
 /// The most bytes of an answer. The server cuts results into chunks of at most 160 MB.
 pub(super) const MAX_BYTES: u64 = 1 << 30;
@@ -36,131 +29,135 @@ pub(super) struct Http {
     pub(super) is_local: bool,
 }
 
-/// How often a request is sent, and how long each try may take.
+/// Determines the retry policy and the timeout of a request.
 #[derive(Clone, Copy)]
-pub(super) struct Patience(pub(super) u32, pub(super) Duration);
+pub(super) enum RequestKind {
+    Login,
+    Statement,
+    /// A result chunk or an upload.
+    Transfer,
+    /// Best effort: without it, the server only takes longer to clean up.
+    Cleanup,
+}
 
-fn is_loopback(host: &str) -> bool {
-    ["localhost", "127.0.0.1"].contains(&host)
+impl RequestKind {
+    fn retry_policy(self) -> RetryPolicy {
+        match self {
+            // A wrong URL is more likely than an outage, and no work is lost yet.
+            Self::Login => RETRY.max_attempts(4),
+            Self::Statement | Self::Transfer => RETRY,
+            Self::Cleanup => RETRY.max_attempts(1),
+        }
+    }
+
+    /// The limit for each attempt.
+    fn timeout(self) -> Duration {
+        match self {
+            // The server responds within 45 seconds, even if the statement is still running.
+            Self::Login | Self::Statement => Duration::from_secs(90),
+            Self::Transfer => Duration::from_secs(600),
+            Self::Cleanup => Duration::from_secs(5),
+        }
+    }
 }
 
 impl Http {
     pub(super) fn new(url: &SnowflakeUrl) -> io::Result<Self> {
-        let is_local = url.server.split(':').next().is_some_and(is_loopback);
-        let is_plain = is_local && url.authorities.is_none();
-        let trusted = if is_plain {
-            Vec::new()
+        let secure = format!("https://{}", url.server);
+        let is_local = Url::parse(&secure).is_ok_and(|url| is_loopback(&url));
+        let base = if is_local && url.authorities.is_none() {
+            format!("http://{}", url.server)
         } else {
-            tls::certificates(url.authorities.as_deref())?
+            secure
         };
-        let roots = match trusted.is_empty() && url.authorities.is_none() {
-            true => RootCerts::WebPki,
-            false => RootCerts::Specific(Arc::new(
-                trusted
-                    .iter()
-                    .map(|root| Certificate::from_der(root).to_owned())
-                    .collect(),
-            )),
-        };
-        // A redirect could lead a secret to another server.
-        let config = ureq::Agent::config_builder()
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .timeout_connect(Some(CONNECT));
-        let config = config
-            .user_agent(concat!("Runi/", env!("CARGO_PKG_VERSION")))
-            .tls_config(TlsConfig::builder().root_certs(roots).build());
-        let agent = ureq::Agent::new_with_config(
-            if is_local { config.proxy(None) } else { config }.build(),
-        );
+
+        let mut client = ClientBuilder::for_url(&base).connect_timeout(CONNECT_TIMEOUT);
+        if let Some(path) = &url.authorities {
+            client = client.trust_only(tls::certificates(Some(path))?);
+        }
+
         Ok(Self {
-            agent,
-            base: format!(
-                "{}://{}",
-                if is_plain { "http" } else { "https" },
-                url.server
-            ),
+            agent: client.blocking(),
+            base,
             is_local,
         })
     }
 
     /// Checks an address that the server has named.
     pub(super) fn address(&self, text: &str) -> io::Result<Url> {
-        let is_safe = |url: &Url| {
-            url.scheme() == "https" || self.is_local && url.host_str().is_some_and(is_loopback)
-        };
+        let is_safe = |url: &Url| url.scheme() == "https" || self.is_local && is_loopback(url);
         Url::parse(text)
             .ok()
             .filter(is_safe)
             .ok_or_else(|| io::Error::other("the server has named a store that does not use HTTPS"))
     }
 
-    /// Returns the body of the answer. `request` gets the number of the earlier tries. No error has the address, which may contain a token.
+    /// Returns the response body. `request` gets the number of earlier attempts. Errors omit the
+    /// URL, which may contain a token.
     pub(super) fn send<'a>(
         &self,
-        Patience(tries, limit): Patience,
+        kind: RequestKind,
         request: impl Fn(u32) -> io::Result<Request<&'a [u8]>>,
     ) -> io::Result<Vec<u8>> {
-        let mut earlier = 0;
-        loop {
-            let request = request(earlier)?;
+        kind.retry_policy().run(|retries| {
+            let request = request(retries)?;
             let host = request.uri().host().unwrap_or_default().to_owned();
-            let sent = if request.method() == "GET" {
-                self.agent.run(
-                    self.agent
-                        .configure_request(request.map(|_| ()))
-                        .timeout_global(Some(limit))
-                        .build(),
-                )
+            let response = if request.method() == "GET" {
+                self.attempt(request.map(|_| ()), kind)
             } else {
-                self.agent.run(
-                    self.agent
-                        .configure_request(request)
-                        .timeout_global(Some(limit))
-                        .build(),
-                )
+                self.attempt(request, kind)
             };
-            let answer = sent.and_then(|mut answer| {
-                Ok((
-                    answer.status(),
-                    answer
-                        .body_mut()
-                        .with_config()
-                        .limit(MAX_BYTES)
-                        .read_to_vec()?,
-                ))
-            });
-            let why = match answer {
-                Ok((status, body)) if status.is_success() => return Ok(body),
-                Ok((status, _))
-                    if status.is_server_error() || [408, 429].contains(&status.as_u16()) =>
-                {
-                    format!("it answers {status}")
-                }
-                Ok((status, _))
-                    if MAY_PASS.contains(&status.as_u16())
-                        && earlier + 1 < tries.min(FEW_TRIES) =>
-                {
-                    status.to_string()
-                }
-                Ok((status, _)) => return Err(rejected(&host, status)),
-                Err(error) if error.to_string().contains("certificate") => {
-                    let help = "check the account in the address, or name the certificate of the authority there: `?sslrootcert=/path/ca.pem`";
-                    return Err(io::Error::other(format!("`{host}`: {error}; {help}")));
-                }
-                Err(ureq::Error::BadUri(_) | ureq::Error::Http(_)) => return Err(invalid_answer()),
-                Err(error) => error.to_string(),
-            };
-            earlier += 1;
-            if earlier >= tries {
-                return Err(io::Error::other(format!(
-                    "`{host}` cannot be reached: {why}; {LATER}"
-                )));
+
+            match response {
+                Ok((status, body)) if status.is_success() => Ok(body),
+                Ok((status, _)) => Err(status_error(&host, status, retries)),
+                Err(error) => Err(transport_error(&host, &error)),
             }
-            tracing::debug!(host, why, "the request is sent again");
-            std::thread::sleep(FIRST_PAUSE * 2_u32.pow(earlier - 1));
-        }
+        })
     }
+
+    fn attempt(
+        &self,
+        request: Request<impl ureq::AsSendBody>,
+        kind: RequestKind,
+    ) -> Result<(StatusCode, Vec<u8>), ureq::Error> {
+        let request = self
+            .agent
+            .configure_request(request)
+            .timeout_global(Some(kind.timeout()))
+            .build();
+        let (head, body) = self.agent.run(request)?.into_parts();
+        let body = body.into_with_config().limit(MAX_BYTES).read_to_vec()?;
+        Ok((head.status, body))
+    }
+}
+
+fn status_error(host: &str, status: StatusCode, retries: u32) -> AttemptError<io::Error> {
+    match status.as_u16() {
+        408 | 429 | 500..600 => unavailable(host, &format!("it answers {status}")),
+        code if AMBIGUOUS_STATUSES.contains(&code) && retries < AMBIGUOUS_RETRIES => {
+            AttemptError::transient(rejected(host, status))
+        }
+        _ => AttemptError::Permanent(rejected(host, status)),
+    }
+}
+
+fn transport_error(host: &str, error: &ureq::Error) -> AttemptError<io::Error> {
+    if matches!(error, ureq::Error::BadUri(_) | ureq::Error::Http(_)) {
+        return AttemptError::Permanent(invalid_answer());
+    }
+
+    let reason = error.to_string();
+    if reason.contains("certificate") {
+        let help = "check the account in the URL, or add its CA: `?sslrootcert=/path/ca.pem`";
+        return AttemptError::Permanent(io::Error::other(format!("`{host}`: {reason}; {help}")));
+    }
+    unavailable(host, &reason)
+}
+
+fn unavailable(host: &str, reason: &str) -> AttemptError<io::Error> {
+    let message = format!("`{host}` cannot be reached: {reason}; {LATER}");
+    AttemptError::transient(io::Error::other(message))
 }
 
 fn rejected(host: &str, status: StatusCode) -> io::Error {

@@ -1,9 +1,10 @@
 //! What a login tells the server: who the user is, a proof of it, and the settings of the session.
 
 use base64::Engine as _;
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use base64::prelude::BASE64_STANDARD;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use pkcs8::PrivateKeyInfoRef;
 use runi_model::ir::{Authenticator, SnowflakeUrl};
-use rustls::SignatureScheme;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -80,7 +81,7 @@ pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io
     }}))
 }
 
-/// A JSON Web Token that proves that the user has the private key. Its issuer has the fingerprint of the public key.
+/// The JWT for [key-pair authentication](https://docs.snowflake.com/en/developer-guide/sql-api/authenticating).
 fn signed_token(url: &SnowflakeUrl, pem: &str) -> io::Result<String> {
     if pem.contains("ENCRYPTED") {
         return Err(invalid(
@@ -93,29 +94,33 @@ fn signed_token(url: &SnowflakeUrl, pem: &str) -> io::Result<String> {
         )
     };
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| unusable())?;
-    let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| unusable())?;
-    let (signer, public) = key
-        .choose_scheme(&[SignatureScheme::RSA_PKCS1_SHA256])
-        .zip(key.public_key())
-        .ok_or_else(unusable)?;
+    let fingerprint = fingerprint(&key).ok_or_else(unusable)?;
+    let key = rsa_key(&key).ok_or_else(unusable)?;
+
     let subject = format!("{}.{}", url.account(), url.user).to_uppercase();
-    let issuer = format!(
-        "{subject}.SHA256:{}",
-        BASE64_STANDARD.encode(Sha256::digest(&*public))
-    );
+    let issuer = format!("{subject}.SHA256:{fingerprint}");
     let now = chrono::Utc::now().timestamp();
-    let parts = [
-        json!({"alg": "RS256", "typ": "JWT"}),
-        json!({"iss": issuer, "sub": subject, "iat": now, "exp": now + LIFETIME}),
-    ];
-    let signed = parts
-        .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
-        .join(".");
-    let signature = signer.sign(signed.as_bytes()).map_err(|_| unusable())?;
-    Ok(format!(
-        "{signed}.{}",
-        BASE64_URL_SAFE_NO_PAD.encode(signature)
-    ))
+    let claims = json!({"iss": issuer, "sub": subject, "iat": now, "exp": now + LIFETIME});
+    jsonwebtoken::encode(&Header::new(Algorithm::RS256), &claims, &key).map_err(|_| unusable())
+}
+
+/// The SHA-256 digest of the public key, in Base64.
+fn fingerprint(key: &PrivateKeyDer<'_>) -> Option<String> {
+    let key = rustls::crypto::ring::sign::any_supported_type(key).ok()?;
+    Some(BASE64_STANDARD.encode(Sha256::digest(&*key.public_key()?)))
+}
+
+/// `jsonwebtoken` takes PKCS #1, which current versions of OpenSSL wrap in PKCS #8.
+fn rsa_key(key: &PrivateKeyDer<'_>) -> Option<EncodingKey> {
+    let pkcs1 = match key {
+        PrivateKeyDer::Pkcs1(key) => key.secret_pkcs1_der(),
+        PrivateKeyDer::Pkcs8(key) => PrivateKeyInfoRef::try_from(key.secret_pkcs8_der())
+            .ok()?
+            .private_key
+            .as_bytes(),
+        _ => return None,
+    };
+    Some(EncodingKey::from_rsa_der(pkcs1))
 }
 
 fn invalid(why: &str) -> io::Error {

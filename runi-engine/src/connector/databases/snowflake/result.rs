@@ -3,7 +3,7 @@
 
 use super::cells;
 use super::client::text;
-use super::http::{Http, MAX_BYTES, Patience, TRANSFER, TRIES, invalid_answer};
+use super::http::{Http, MAX_BYTES, RequestKind, invalid_answer};
 use crate::connector::databases::session::EachRow;
 use arrow::array::{Array, RecordBatch};
 use arrow::buffer::Buffer;
@@ -124,7 +124,7 @@ fn download(http: &Http, result: &Value, chunk: &Value) -> io::Result<Vec<u8>> {
             ("x-amz-server-side-encryption-customer-key", key),
         ];
     }
-    http.send(Patience(TRIES, TRANSFER), |_| {
+    http.send(RequestKind::Transfer, |_| {
         let request = headers
             .iter()
             .fold(Request::get(url.as_str()), |request, (name, value)| {

@@ -3,10 +3,9 @@
 //! `put` only tells where a file has to go. The client encrypts it, and sends it to the store of the cloud in which the account is.
 
 use super::client::{Client, Task, text};
-use super::http::{Http, Patience, TRANSFER, TRIES, invalid_answer};
+use super::http::{Http, RequestKind, invalid_answer};
 use crate::connector::databases::session::{StagedColumn, StagedRows};
 use crate::connector::databases::values::{self, Value as Cell};
-use crate::connector::hex;
 use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::consts::U16;
 use aes::cipher::{BlockCipherEncrypt, BlockModeEncrypt, KeyInit, KeyIvInit};
@@ -64,7 +63,7 @@ pub(super) fn rows(
                 Cell::Integer(value) => write!(lines, "\"{value}\"")?,
                 Cell::Float(value) => write!(lines, "\"{value:e}\"")?,
                 Cell::Text(value) => serde_json::to_writer(&mut lines, value)?,
-                Cell::Bytes(value) => write!(lines, "\"{}\"", hex(value))?,
+                Cell::Bytes(value) => write!(lines, "\"{}\"", hex::encode(value))?,
             }
         }
         lines.extend_from_slice(b"}\n");
@@ -310,7 +309,7 @@ fn send(http: &Http, answer: &Value, name: &str, mut file: Vec<u8>) -> io::Resul
     {
         metadata.extend(encrypt(material, &mut file)?.metadata(credential.is_some()));
     }
-    let sent = http.send(Patience(TRIES, TRANSFER), |_| {
+    let sent = http.send(RequestKind::Transfer, |_| {
         let request = Request::put(url.as_str()).header("content-type", "application/octet-stream");
         let request = header.iter().fold(request, |request, (name, value)| {
             request.header(*name, value.as_str())
