@@ -1,6 +1,7 @@
 //! Splits a line into tokens, and finds its parts. The compiler parses the expressions.
 
 use crate::error::Error;
+use runi_model::sql::lexer::{Lexeme, next_lexeme};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -56,30 +57,20 @@ pub(crate) fn is_word(c: char) -> bool {
 /// The tokens of any text, without comments.
 pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
     let (mut tokens, mut rest) = (Vec::new(), line.trim_start());
-    while let Some(first) = rest.chars().next() {
-        let until = |end: &dyn Fn(char) -> bool| rest.find(end).unwrap_or(rest.len());
-        let (kind, length) = match first {
-            _ if first == '#' || rest.starts_with("--") => (None, until(&|c| c == '\n')),
-            _ if rest.starts_with("/*") => {
-                (None, rest.find("*/").map_or(rest.len(), |end| end + 2))
-            }
-            '"' | '\'' => match quoted(rest, first) {
-                Some(length) => (
-                    Some(if first == '"' { Kind::Name } else { Kind::Text }),
-                    length,
-                ),
-                None => (Some(Kind::Open), rest.len()),
-            },
-            '0'..='9' => (Some(Kind::Number), until(&|c| !is_word(c) && c != '.')),
-            _ if is_word(first) => (Some(Kind::Word), until(&|c| !is_word(c))),
-            _ if ["||", "==", "!=", "<>", "<=", ">="]
-                .iter()
-                .any(|sign| rest.starts_with(sign)) =>
-            {
-                (Some(Kind::Sign), 2)
-            }
-            _ => (Some(Kind::Sign), first.len_utf8()),
+    while let Some((lexeme, text, _)) = next_lexeme(rest) {
+        let (kind, length) = match lexeme {
+            Lexeme::Trivia => (None, text.len()),
+            // Unlike SQL, the shell has `#` comments, and `$` never starts a name.
+            Lexeme::Symbol if text == "#" => (None, rest.find('\n').unwrap_or(rest.len())),
+            Lexeme::Word if text.starts_with('$') => (Some(Kind::Sign), 1),
+            Lexeme::Word => (Some(Kind::Word), text.len()),
+            Lexeme::Quoted if text.starts_with('"') => (Some(Kind::Name), text.len()),
+            Lexeme::Quoted => (Some(Kind::Text), text.len()),
+            Lexeme::Unterminated => (Some(Kind::Open), text.len()),
+            Lexeme::Number => (Some(Kind::Number), text.len()),
+            Lexeme::Symbol => (Some(Kind::Sign), text.len()),
         };
+
         let (text, after) = rest.split_at(length);
         tokens.extend(kind.map(|kind| Token {
             kind,
@@ -89,17 +80,6 @@ pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
         rest = after.trim_start();
     }
     tokens
-}
-
-/// The length of a quoted text. Two quotes stand for one.
-fn quoted(text: &str, quote: char) -> Option<usize> {
-    let mut chars = text.char_indices().skip(1).peekable();
-    while let Some((at, c)) = chars.next() {
-        if c == quote && chars.next_if(|(_, next)| *next == quote).is_none() {
-            return Some(at + 1);
-        }
-    }
-    None
 }
 
 /// The tokens of a line that can become SQL. They contain no line break, so they cannot add a tag to the scenario.

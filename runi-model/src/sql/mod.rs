@@ -6,6 +6,7 @@
 mod canonical;
 mod dependence;
 mod flow;
+pub mod lexer;
 mod operator;
 mod text;
 mod tokens;

@@ -3,6 +3,7 @@
 //! The comparison ignores layout, comments, the case of reserved words, `!=` for `<>`, and parentheses around the whole text. It needs no
 //! engine and is tried first; if it finds a difference, the texts are compared by [`super::Canonical`].
 
+use super::lexer::{Lexeme, next_lexeme};
 use std::borrow::Cow;
 
 /// Reserved words of SQL. A column with such a name needs quotes, so their case can be ignored.
@@ -14,19 +15,9 @@ pub(super) const RESERVED: &[&str] = &[
     "where", "with",
 ];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TokenKind {
-    /// A word without quotes, or a parameter.
-    Word,
-    /// Text in single or double quotes.
-    Quoted,
-    Number,
-    Symbol,
-}
-
 #[derive(Debug, Clone, Copy)]
 struct Token<'t> {
-    kind: TokenKind,
+    kind: Lexeme,
     /// As written, with its quotes.
     text: &'t str,
 }
@@ -34,27 +25,27 @@ struct Token<'t> {
 impl<'t> Token<'t> {
     /// Ignores the case.
     fn is_word(self, words: &[&str]) -> bool {
-        self.kind == TokenKind::Word
+        self.kind == Lexeme::Word
             && words
                 .iter()
                 .any(|word| self.text.eq_ignore_ascii_case(word))
     }
 
     fn is_symbol(self, symbols: &[&str]) -> bool {
-        self.kind == TokenKind::Symbol && symbols.contains(&self.text)
+        self.kind == Lexeme::Symbol && symbols.contains(&self.text)
     }
 
     /// The name that a word or a text in double quotes stands for.
     fn name(self) -> Option<Cow<'t, str>> {
         match self.kind {
-            TokenKind::Word => Some(Cow::Borrowed(self.text)),
-            TokenKind::Quoted => Some(Cow::Owned(
+            Lexeme::Word => Some(Cow::Borrowed(self.text)),
+            Lexeme::Quoted => Some(Cow::Owned(
                 self.text
                     .strip_prefix('"')?
                     .strip_suffix('"')?
                     .replace("\"\"", "\""),
             )),
-            TokenKind::Number | TokenKind::Symbol => None,
+            _ => None,
         }
     }
 }
@@ -134,7 +125,7 @@ fn ignores_case(token: Token<'_>, next: Option<&Token<'_>>, is_query: bool) -> b
     }
     // In a query, a name before a parenthesis may be a table with a list of columns.
     let is_function = !is_query && next.is_some_and(|next| next.is_symbol(&["("]));
-    is_function && token.kind == TokenKind::Word && !token.text.starts_with('$')
+    is_function && token.kind == Lexeme::Word && !token.text.starts_with('$')
 }
 
 /// The tokens between a pair of parentheses around the whole text.
@@ -164,80 +155,17 @@ fn tokens(sql: &str) -> Option<Vec<Token<'_>>> {
     let mut tokens = Vec::new();
     let mut rest = sql;
     let mut follows_word = false;
-    while let Some(first) = rest.chars().next() {
-        let (kind, len) = match first {
-            _ if first.is_whitespace() => (None, first.len_utf8()),
-            _ if rest.starts_with("--") => (None, rest.find('\n').unwrap_or(rest.len())),
-            _ if rest.starts_with("/*") => (None, comment_len(rest)),
-            '\'' if follows_word => return None,
-            '\'' | '"' => (Some(TokenKind::Quoted), quoted_len(rest, first)),
-            '$' | '_' => (Some(TokenKind::Word), word_len(rest)),
-            _ if first.is_alphabetic() => (Some(TokenKind::Word), word_len(rest)),
-            '0'..='9' => (Some(TokenKind::Number), number_len(rest)),
-            _ => (Some(TokenKind::Symbol), symbol_len(rest)),
-        };
-        let (text, tail) = rest.split_at_checked(len)?;
-        tokens.extend(kind.map(|kind| Token { kind, text }));
-        follows_word = kind == Some(TokenKind::Word);
+    while let Some((kind, text, tail)) = next_lexeme(rest) {
+        if follows_word && text.starts_with('\'') {
+            return None;
+        }
+        if kind != Lexeme::Trivia {
+            tokens.push(Token { kind, text });
+        }
+        follows_word = kind == Lexeme::Word;
         rest = tail;
     }
     Some(tokens)
-}
-
-/// The length of a word or parameter in bytes.
-fn word_len(rest: &str) -> usize {
-    rest.char_indices()
-        .skip(1)
-        .find(|(_, c)| !(c.is_alphanumeric() || *c == '_'))
-        .map_or(rest.len(), |(at, _)| at)
-}
-
-fn number_len(rest: &str) -> usize {
-    rest.find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
-        .unwrap_or(rest.len())
-}
-
-/// The length of a quoted text in bytes. Doubled quotes are part of the text.
-fn quoted_len(rest: &str, quote: char) -> usize {
-    let mut chars = rest.char_indices().skip(1).peekable();
-    while let Some((at, c)) = chars.next() {
-        if c == quote && chars.next_if(|(_, next)| *next == quote).is_none() {
-            return at + 1;
-        }
-    }
-    rest.len()
-}
-
-/// The length of a block comment in bytes. Comments may be nested.
-fn comment_len(rest: &str) -> usize {
-    let (mut depth, mut at) = (0_usize, 0_usize);
-    while let Some(tail) = rest.get(at..).filter(|tail| !tail.is_empty()) {
-        if tail.starts_with("/*") {
-            depth += 1;
-            at += 2;
-        } else if tail.starts_with("*/") {
-            depth -= 1;
-            at += 2;
-            if depth == 0 {
-                return at;
-            }
-        } else {
-            at += tail.chars().next().map_or(1, char::len_utf8);
-        }
-    }
-    rest.len()
-}
-
-/// The length of an operator in bytes. Longer operators are tried first, so that `< >` differs from `<>`.
-fn symbol_len(rest: &str) -> usize {
-    const LONG: &[&str] = &[
-        "->>", "!~*", "<=>", "<>", "!=", "<=", ">=", "==", "||", "::", "->", "@>", "<@", "!~",
-        "~*", "&&", "<<", ">>", "=>",
-    ];
-    match LONG.iter().find(|long| rest.starts_with(**long)) {
-        Some(long) => long.len(),
-        None => rest.chars().next().map_or(1, char::len_utf8),
-    }
 }
 
 #[cfg(test)]
