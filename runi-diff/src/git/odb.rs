@@ -3,8 +3,8 @@
 use super::error::GitError;
 use gix::objs::Kind;
 use gix::odb::pack::cache::DecodeEntry;
+use gix::odb::pack::cache::lru::MemoryCappedHashmap;
 use runi_model::lock;
-use rustc_hash::FxHashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,48 +16,26 @@ pub(super) const MAX_OBJECT_SIZE: u64 = 256 * 1024 * 1024;
 /// the start of its delta chain.
 const PACK_CACHE_SIZE: usize = 48 * 1024 * 1024;
 
-/// Pack entries by pack and offset. The cache is cleared completely when it is full.
+/// gix's LRU cache, with a miss counter that tells history walks when to prefetch.
 struct PackCache {
-    entries: FxHashMap<(u32, u64), PackEntry>,
-    size: usize,
+    entries: MemoryCappedHashmap,
     misses: Arc<AtomicU64>,
-}
-
-struct PackEntry {
-    kind: Kind,
-    compressed_size: usize,
-    data: Box<[u8]>,
 }
 
 impl DecodeEntry for PackCache {
     fn put(&mut self, pack: u32, offset: u64, data: &[u8], kind: Kind, compressed_size: usize) {
-        // File contents are read only once.
-        if kind == Kind::Blob || data.len() > PACK_CACHE_SIZE / 4 {
-            return;
+        // Blobs are read only once, and a huge object would evict everything else.
+        if kind != Kind::Blob && data.len() <= PACK_CACHE_SIZE / 4 {
+            self.entries.put(pack, offset, data, kind, compressed_size);
         }
-        if self.size + data.len() > PACK_CACHE_SIZE {
-            self.entries.clear();
-            self.size = 0;
-        }
-        self.size += data.len();
-        self.entries.insert(
-            (pack, offset),
-            PackEntry {
-                kind,
-                compressed_size,
-                data: data.into(),
-            },
-        );
     }
 
     fn get(&mut self, pack: u32, offset: u64, out: &mut Vec<u8>) -> Option<(Kind, usize)> {
-        let Some(entry) = self.entries.get(&(pack, offset)) else {
+        let entry = self.entries.get(pack, offset, out);
+        if entry.is_none() {
             self.misses.fetch_add(1, Ordering::Relaxed);
-            return None;
-        };
-        out.clear();
-        out.extend_from_slice(&entry.data);
-        Some((entry.kind, entry.compressed_size))
+        }
+        entry
     }
 }
 
@@ -114,8 +92,7 @@ impl Odb {
         let mut handle = self.shared.to_thread_local();
         let misses = Arc::clone(&self.cache_misses);
         let new_cache = move || PackCache {
-            entries: FxHashMap::default(),
-            size: 0,
+            entries: MemoryCappedHashmap::new(PACK_CACHE_SIZE),
             misses: Arc::clone(&misses),
         };
         handle.objects.set_pack_cache(move || Box::new(new_cache()));
