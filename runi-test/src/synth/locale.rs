@@ -1,4 +1,9 @@
-//! Names, places and numbers of countries. Lists are separated by commas.
+//! Locale-specific vocabulary for synthetic data.
+//!
+//! Names, street types and company suffixes come from `fake` where it covers the locale. Only its
+//! word lists are used, because a value must be a function of its row and not of an RNG's state.
+
+use fake::locales::{DE_DE, Data, EN, FR_FR, PT_BR};
 
 /// What the people and places of a country are called.
 #[derive(Debug)]
@@ -7,13 +12,16 @@ pub struct Locale {
     pub name: &'static str,
     pub(super) country: &'static str,
     pub(super) currency: &'static str,
-    pub(super) first_names: &'static str,
-    pub(super) last_names: &'static str,
+    pub(super) first_names: &'static [&'static str],
+    pub(super) last_names: &'static [&'static str],
+    /// Real cities, separated by commas. `fake` only invents city names.
     pub(super) cities: &'static str,
-    pub(super) streets: &'static str,
+    street_types: &'static [&'static str],
+    /// Has the placeholders `{StreetName}` and `{StreetSuffix}`.
+    street_template: &'static str,
     /// Whether the number of a house stands before its street.
     pub(super) number_first: bool,
-    pub(super) companies: &'static str,
+    pub(super) companies: &'static [&'static str],
     /// The last three are patterns.
     pub(super) postcode: &'static str,
     pub(super) phone: &'static str,
@@ -24,14 +32,13 @@ const AMERICAN: Locale = Locale {
     name: "en-US",
     country: "US",
     currency: "USD",
-    first_names: "James,Mary,Robert,Patricia,John,Jennifer,Michael,Linda,David,Elizabeth,William,Susan,Carlos,Jessica,Wei,Sarah,Daniel,\
-                  Aisha,Matthew,Emily,Anthony,Olivia,Priya,Noah",
-    last_names: "Smith,Johnson,Williams,Brown,Jones,Garcia,Miller,Davis,Rodriguez,Martinez,Wilson,Anderson,Taylor,Thomas,Moore,Jackson,\
-                 Lee,Nguyen,Patel,O'Brien,Clark,Lewis,Walker,Young",
+    first_names: EN::NAME_FIRST_NAME,
+    last_names: EN::NAME_LAST_NAME,
     cities: "New York,Los Angeles,Chicago,Houston,Phoenix,Philadelphia,San Antonio,San Diego,Dallas,Austin,Seattle,Denver,Boston,Miami",
-    streets: "Main Street,Oak Avenue,Maple Drive,Park Avenue,Cedar Lane,Elm Street,Lake Road,Hill Street,Sunset Boulevard,River Road",
+    street_types: EN::ADDRESS_STREET_SUFFIX,
+    street_template: EN::ADDRESS_STREET_TPL,
     number_first: true,
-    companies: "Inc.,LLC,Group,& Sons",
+    companies: EN::COMPANY_SUFFIX,
     postcode: "[0-9]{4}[1-9]",
     phone: r"\+1[2-9][0-8][0-9]55501[0-9]{2}",
     // The United States have no IBANs.
@@ -46,8 +53,7 @@ pub static LOCALES: [Locale; 5] = [
         country: "GB",
         currency: "GBP",
         cities: "London,Birmingham,Manchester,Glasgow,Leeds,Liverpool,Bristol,Sheffield,Edinburgh,Cardiff,Belfast,Stoke-on-Trent",
-        streets: "High Street,Station Road,Church Lane,Victoria Road,Green Lane,Manor Road,King's Road,Mill Lane,The Crescent",
-        companies: "Ltd,PLC,LLP,& Sons",
+        companies: &["Ltd", "PLC", "LLP", "& Sons"],
         postcode: "[BEGLMNSW][1-9] [0-9][ABD-HJLNP-UW-Z]{2}",
         phone: r"\+447700900[0-9]{3}",
         ..AMERICAN
@@ -56,13 +62,13 @@ pub static LOCALES: [Locale; 5] = [
         name: "de-DE",
         country: "DE",
         currency: "EUR",
-        first_names: "Anna,Lukas,Marie,Jürgen,Sophie,Felix,Ursula,Jonas,Lena,Thomas,Sabine,Mehmet,Katrin,Stefan,Mia,Jörg,Petra,Paul,Emma,Uwe",
-        last_names: "Müller,Schmidt,Schneider,Fischer,Weber,Meyer,Wagner,Becker,Schulz,Hoffmann,Schäfer,Koch,Bauer,Richter,Klein,Wolf,\
-                     Schröder,Neumann,Weiß,Kaya",
+        first_names: DE_DE::NAME_FIRST_NAME,
+        last_names: DE_DE::NAME_LAST_NAME,
         cities: "Berlin,Hamburg,München,Köln,Frankfurt am Main,Stuttgart,Düsseldorf,Leipzig,Dortmund,Essen,Bremen,Dresden,Nürnberg",
-        streets: "Hauptstraße,Schulstraße,Gartenweg,Bahnhofstraße,Dorfstraße,Bergstraße,Birkenweg,Lindenallee,Am Markt,Goethestraße",
+        street_types: DE_DE::ADDRESS_STREET_SUFFIX,
+        street_template: "{StreetName}{StreetSuffix}",
         number_first: false,
-        companies: "GmbH,AG,KG,& Söhne",
+        companies: DE_DE::COMPANY_SUFFIX,
         postcode: "[0-9][1-9][0-9]{3}",
         phone: r"\+493023125[0-9]{3}",
         iban: "DE[0-9]{2}[1-8][0-9]{17}",
@@ -71,12 +77,13 @@ pub static LOCALES: [Locale; 5] = [
         name: "fr-FR",
         country: "FR",
         currency: "EUR",
-        first_names: "Marie,Jean,Camille,Pierre,Léa,Louis,Chloé,Gabriel,Inès,François,Manon,Hugo,Hélène,Karim,Zoé,Nicolas,Julie,Théo",
-        last_names: "Martin,Bernard,Dubois,Thomas,Robert,Richard,Petit,Durand,Leroy,Moreau,Simon,Laurent,Lefèvre,Michel,Roux,Le Gall,Diallo",
+        first_names: FR_FR::NAME_FIRST_NAME,
+        last_names: FR_FR::NAME_LAST_NAME,
         cities: "Paris,Marseille,Lyon,Toulouse,Nice,Nantes,Montpellier,Strasbourg,Bordeaux,Lille,Rennes,Saint-Étienne,Nîmes",
-        streets: "rue de l'Église,place de la Mairie,Grande Rue,rue du Moulin,avenue Victor Hugo,rue de la Gare,boulevard Pasteur",
+        street_types: FR_FR::ADDRESS_STREET_SUFFIX,
+        street_template: FR_FR::ADDRESS_STREET_TPL,
         number_first: true,
-        companies: "SA,SARL,SAS,et Fils",
+        companies: &["SA", "SARL", "SAS", "et Fils"],
         postcode: "[0-8][1-9][0-9]{2}0",
         phone: r"\+3363998[0-9]{4}",
         iban: "FR[0-9]{25}",
@@ -85,35 +92,47 @@ pub static LOCALES: [Locale; 5] = [
         name: "pt-BR",
         country: "BR",
         currency: "BRL",
-        first_names: "Maria,José,Ana,João,Francisca,Antônio,Juliana,Carlos,Márcia,Paulo,Fernanda,Pedro,Patrícia,Lucas,Aline,Luiz,Beatriz",
-        last_names: "Silva,Santos,Oliveira,Souza,Rodrigues,Ferreira,Alves,Pereira,Lima,Gomes,Costa,Ribeiro,Martins,Araújo,Conceição",
+        first_names: PT_BR::NAME_FIRST_NAME,
+        last_names: PT_BR::NAME_LAST_NAME,
         cities: "São Paulo,Rio de Janeiro,Brasília,Salvador,Fortaleza,Belo Horizonte,Manaus,Curitiba,Recife,Goiânia,Belém,Porto Alegre",
-        streets: "Rua das Flores,Avenida Brasil,Rua São José,Rua Sete de Setembro,Avenida Paulista,Rua da Paz,Rua Tiradentes",
+        street_types: PT_BR::ADDRESS_STREET_SUFFIX,
+        street_template: PT_BR::ADDRESS_STREET_TPL,
         number_first: false,
-        companies: "Ltda.,S.A.,& Filhos",
+        companies: PT_BR::COMPANY_SUFFIX,
         postcode: "[0-9][1-9][0-9]{3}-[0-9]{3}",
         phone: r"\+55[1-9]{2}9[0-9]{8}",
         iban: "BR[0-9]{25}C1",
     },
 ];
 
-/// A name as it stands in an email address.
+impl Locale {
+    /// Up to `limit` street names, without house numbers.
+    pub(super) fn streets(&self, limit: usize) -> Vec<String> {
+        sample(self.last_names, limit)
+            .zip(sample(self.street_types, limit).cycle())
+            .map(|(name, kind)| {
+                self.street_template
+                    .replace("{StreetName}", name)
+                    .replace("{StreetSuffix}", kind)
+            })
+            .collect()
+    }
+}
+
+/// Up to `limit` words, spread evenly, because most lists are alphabetical.
+pub(super) fn sample(
+    words: &'static [&'static str],
+    limit: usize,
+) -> impl Iterator<Item = &'static str> + Clone {
+    words
+        .iter()
+        .copied()
+        .step_by(words.len().div_ceil(limit).max(1))
+}
+
+/// A name as it appears in an email address.
 pub(super) fn ascii(name: &str) -> String {
-    let plain = |c: char| match c {
-        'ä' => "ae".to_owned(),
-        'ö' => "oe".to_owned(),
-        'ü' => "ue".to_owned(),
-        'ß' => "ss".to_owned(),
-        _ => "áãçéèíôú"
-            .chars()
-            .zip("aaceeiou".chars())
-            .find(|(accented, _)| *accented == c)
-            .map_or(c, |(_, plain)| plain)
-            .to_string(),
-    };
-    name.to_lowercase()
-        .chars()
-        .map(plain)
-        .collect::<String>()
-        .replace(|c: char| !c.is_ascii_lowercase(), "")
+    let mut name = deunicode::deunicode(name).to_ascii_lowercase();
+    name.retain(|c| c.is_ascii_lowercase());
+    name
 }

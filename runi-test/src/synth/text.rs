@@ -1,7 +1,7 @@
 //! Generates texts: from lists of words, or from patterns.
 
 use super::formats::{self, CheckDigits};
-use super::locale::{Locale, ascii};
+use super::locale::{Locale, ascii, sample};
 use super::meaning::{self, Meaning};
 use super::pattern::{Lengths, Pattern};
 use super::random::{derive, index, shuffle};
@@ -15,6 +15,9 @@ use std::sync::OnceLock;
 
 /// The most texts in a table. They should fit into the cache.
 const MAX_TABLE: u64 = 1 << 14;
+/// Values with two parts draw on this many words for each, so that they fit into a table.
+const WORDS_PER_PART: usize = MAX_TABLE.isqrt() as usize;
+const HOUSE_NUMBERS: usize = 199;
 /// How many patterns of a field are combined with each other.
 const MAX_COMBINED: usize = 4;
 
@@ -234,7 +237,7 @@ fn of_format(format: &str, lengths: Lengths, locale: &Locale) -> Vec<Texts> {
         .map(|codes| words(vec![list(&codes.join(","))], None, ""));
     let mut ways: Vec<Texts> = codes.collect();
     if format == "email" {
-        let names = |names: &str| names.split(',').map(ascii).collect();
+        let names = |names| sample(names, WORDS_PER_PART).map(ascii).collect();
         ways.push(words(
             vec![
                 names(locale.first_names),
@@ -267,18 +270,21 @@ fn of_meaning(meaning: Option<Meaning>, lengths: Lengths, locale: &Locale) -> Ve
             .filter_map(|source| pattern(source, lengths, None))
             .collect()
     };
+    let all = |words: &[&str]| words.iter().copied().map(str::to_owned).collect();
+    let part = |words| sample(words, WORDS_PER_PART).map(str::to_owned).collect();
+
     match meaning {
         Some(Meaning::Format(format)) => of_format(format, lengths, locale),
-        Some(Meaning::FirstName) => spaced(vec![list(locale.first_names)]),
-        Some(Meaning::LastName) => spaced(vec![list(locale.last_names)]),
-        Some(Meaning::Person) => spaced(vec![list(locale.first_names), list(locale.last_names)]),
-        Some(Meaning::Company) => spaced(vec![list(locale.last_names), list(locale.companies)]),
+        Some(Meaning::FirstName) => spaced(vec![all(locale.first_names)]),
+        Some(Meaning::LastName) => spaced(vec![all(locale.last_names)]),
+        Some(Meaning::Person) => spaced(vec![part(locale.first_names), part(locale.last_names)]),
+        Some(Meaning::Company) => spaced(vec![all(locale.last_names), all(locale.companies)]),
         Some(Meaning::City) => spaced(vec![list(locale.cities)]),
         Some(Meaning::Street) => {
-            let (streets, numbers) = (
-                list(locale.streets),
-                (1..200).map(|number| number.to_string()).collect(),
-            );
+            let streets = locale.streets(MAX_TABLE as usize / HOUSE_NUMBERS);
+            let numbers = (1..=HOUSE_NUMBERS)
+                .map(|number| number.to_string())
+                .collect();
             spaced(if locale.number_first {
                 vec![numbers, streets]
             } else {
