@@ -1,50 +1,76 @@
-//! The text format of Prometheus, version 0.0.4.
+//! A snapshot of metrics in the [Prometheus text format], which scrapers, the Pushgateway and the
+//! textfile collector all accept.
+//!
+//! [Prometheus text format]: https://prometheus.io/docs/instrumenting/exposition_formats/
 
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
-use std::fmt::{self, Write};
+use std::fmt;
+use std::sync::Arc;
 
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub use prometheus_text::CONTENT_TYPE;
 
-/// The name of a metric, and what it means. A name that ends with `_total` is that of a counter, and all others are gauges.
+/// A metric's name and help text. Names that end in `_total` are counters, and the rest are gauges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Metric(pub &'static str, pub &'static str);
 
-/// What a scrape gets.
-#[derive(Debug, Default)]
-pub struct Metrics(BTreeMap<Metric, String>);
+/// The samples of one scrape. `Display` renders them, sorted by metric name.
+#[derive(Debug, Clone, Default)]
+pub struct Metrics(Arc<BTreeMap<Metric, Vec<MetricSample>>>);
+
+#[derive(Debug, Clone)]
+struct MetricSample {
+    labels: Vec<(String, String)>,
+    value: f64,
+}
 
 impl Metrics {
-    /// Adds a series. To Prometheus, an empty label is the same as none.
+    /// Adds a sample. Empty labels are dropped, because Prometheus treats them as absent.
     pub fn add(&mut self, metric: Metric, labels: &[(&str, &str)], value: f64) {
-        let escaped = |text: &str| {
-            text.replace('\\', "\\\\")
-                .replace('"', "\\\"")
-                .replace('\n', "\\n")
-        };
         let labels = labels
             .iter()
             .filter(|(_, text)| !text.is_empty())
-            .map(|(name, text)| format!("{name}=\"{}\"", escaped(text)));
-        let labels = labels.collect::<Vec<_>>().join(",");
-        let lines = self.0.entry(metric).or_default();
-        let _ = if labels.is_empty() {
-            writeln!(lines, "{} {value}", metric.0)
-        } else {
-            writeln!(lines, "{}{{{labels}}} {value}", metric.0)
-        };
+            .map(|&(name, text)| (name.to_owned(), text.to_owned()))
+            .collect();
+        Arc::make_mut(&mut self.0)
+            .entry(metric)
+            .or_default()
+            .push(MetricSample { labels, value });
+    }
+}
+
+impl Collector for Metrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        for (Metric(name, help), samples) in self.0.iter() {
+            // The encoder appends the suffix of a counter itself.
+            let (name, kind) = match name.strip_suffix("_total") {
+                Some(stem) => (stem, MetricType::Counter),
+                None => (*name, MetricType::Gauge),
+            };
+
+            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+            for sample in samples {
+                let series = family.encode_family(&sample.labels)?;
+                match kind {
+                    MetricType::Counter => ConstCounter::new(sample.value).encode(series)?,
+                    _ => ConstGauge::new(sample.value).encode(series)?,
+                }
+            }
+        }
+        Ok(())
     }
 }
 
 impl fmt::Display for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(Metric(name, help), lines)| {
-            let kind = if name.ends_with("_total") {
-                "counter"
-            } else {
-                "gauge"
-            };
-            write!(f, "# HELP {name} {help}\n# TYPE {name} {kind}\n{lines}")
-        })
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(self.clone()));
+        prometheus_text::encode(f, &registry)
     }
 }
 

@@ -247,7 +247,7 @@ fn a_failure_is_told_without_its_message_and_counters_go_on() {
         events[1]["run"]["facets"]["errorMessage"]["message"],
         "the run has failed with an error: E0803 (bad-input)"
     );
-    let twice = "scenario=\"copy-rows\",state=\"failed\"} 2\n";
+    let twice = "scenario=\"copy-rows\",state=\"failed\"} 2.0\n";
     assert!(
         space.text("runi.prom").contains(twice) && receiver.has("PUT /metrics/job/runi/", twice),
         "{}",
@@ -277,12 +277,12 @@ fn a_run_with_several_attempts_ends_once() {
     assert_eq!(kinds(&receiver.events()), ["START", "FAIL"]);
     let metrics = space.text("runi.prom");
     assert!(
-        metrics.contains("state=\"failed\"} 1\n") && metrics.contains("cause=\"timeout\"} 2\n"),
+        metrics.contains("state=\"failed\"} 1.0\n") && metrics.contains("cause=\"timeout\"} 2.0\n"),
         "{metrics}"
     );
     assert!(
         receiver.has("/v1/logs", "will start again")
-            && receiver.has("PUT /metrics/", "state=\"failed\"} 0\n")
+            && receiver.has("PUT /metrics/", "state=\"failed\"} 0.0\n")
     );
 }
 
@@ -361,7 +361,7 @@ fn the_last_messages_are_sent_again_if_the_receiver_allows_it() {
     ]);
     let pushed = String::from_utf8(receiver.bodies("PUT /metrics/")).unwrap();
     assert!(
-        pushed.matches("state=\"succeeded\"} 1\n").count() >= 2,
+        pushed.matches("state=\"succeeded\"} 1.0\n").count() >= 2,
         "{pushed}"
     );
 }

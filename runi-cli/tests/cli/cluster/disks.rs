@@ -145,7 +145,7 @@ fn changes_go_on_while_most_members_have_room() {
     let address = &cluster.addresses(root)["one"];
     let (_, metrics) = cluster.scrape_at(address, &cluster.own_credentials().token);
     assert!(
-        metrics.contains("runi_member_disk_full 1\n") && !metrics.contains("herd=\""),
+        metrics.contains("runi_member_disk_full 1.0\n") && !metrics.contains("herd=\""),
         "{metrics}"
     );
     assert_eq!(cluster.scrape_at(address, "wrong").0, 401);

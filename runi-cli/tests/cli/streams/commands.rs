@@ -124,7 +124,7 @@ fn following_prints_each_batch_and_writes_metrics_until_a_signal() {
     assert!(
         metrics
             .lines()
-            .any(|line| line.starts_with("runi_stream_held_rows{") && line.ends_with(" 1")),
+            .any(|line| line.starts_with("runi_stream_held_rows{") && line.ends_with(" 1.0")),
         "{metrics}"
     );
 }
