@@ -418,7 +418,8 @@ fn boms(inventory: &Inventory) -> Result<[Layer; 2], ArtifactError> {
         Layer::new(
             "sbom.cdx.json",
             "application/vnd.cyclonedx+json",
-            json(&cyclonedx::document(inventory, uuid))?,
+            cyclonedx::document(inventory, uuid)
+                .map_err(|error| ArtifactError::damaged("sbom.cdx.json", error))?,
         ),
         Layer::new(
             "sbom.spdx.json",

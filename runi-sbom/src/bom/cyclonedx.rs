@@ -1,189 +1,164 @@
-//! CycloneDX 1.6. Contracts and datasets are components of the type `data`, with owner and classification.
-//!
-//! What a document has many of is a struct that borrows its texts, because a tree of JSON values is several times slower.
+//! Writes a [CycloneDX 1.6](https://cyclonedx.org/docs/1.6/json/) SBOM. Contracts and datasets are
+//! `data` components with an owner and a classification.
 
 use super::{Component, Inventory, Kind};
-use runi_model::contract::Owner;
-use serde::Serialize;
+use cyclonedx_bom::errors::JsonWriteError;
+use cyclonedx_bom::models::component::Classification;
+use cyclonedx_bom::models::dependency::{Dependencies, Dependency};
+use cyclonedx_bom::models::hash::{Hash, HashAlgorithm, HashValue, Hashes};
+use cyclonedx_bom::models::license::{LicenseChoice, Licenses};
+use cyclonedx_bom::models::property::{Properties, Property};
+use cyclonedx_bom::models::tool::Tools;
+use cyclonedx_bom::prelude::{self as cdx, NormalizedString, SpecVersion};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use uuid::Uuid;
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Document<'i> {
-    #[serde(rename = "$schema")]
-    schema: &'static str,
-    bom_format: &'static str,
-    spec_version: &'static str,
-    serial_number: String,
-    version: u32,
-    metadata: Value,
-    components: Vec<Entry<'i>>,
-    dependencies: Vec<Dependencies<'i>>,
+pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> Result<Vec<u8>, JsonWriteError> {
+    let mut document = to_json(bom(inventory, uuid))?;
+
+    let entries = document["components"].as_array_mut().into_iter().flatten();
+    for (entry, component) in entries.zip(&inventory.components) {
+        if let Some(data) = data(component) {
+            entry["data"] = data;
+        }
+    }
+
+    Ok(serde_json::to_vec(&document)?)
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Dependencies<'i> {
-    r#ref: &'i str,
-    depends_on: &'i BTreeSet<String>,
+fn to_json(bom: cdx::Bom) -> Result<Value, JsonWriteError> {
+    let mut json = Vec::new();
+    bom.output_as_json(&mut json, SpecVersion::V1_6)?;
+    Ok(serde_json::from_slice(&json)?)
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "kebab-case")]
-struct Entry<'i> {
-    r#type: &'static str,
-    bom_ref: &'i str,
-    name: &'i str,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    version: &'i str,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    description: &'i str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hashes: Option<[Hash<'i>; 1]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    licenses: Option<[Licence<'i>; 1]>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    purl: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    properties: Vec<Property<'i>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    data: Option<[Data<'i>; 1]>,
-}
+fn bom(inventory: &Inventory, uuid: Uuid) -> cdx::Bom {
+    let version = env!("CARGO_PKG_VERSION");
+    let runi = cdx::Component::new(Classification::Application, "runi", version, None);
+    let metadata = cdx::Metadata {
+        timestamp: inventory.created.clone().try_into().ok(),
+        tools: Some(Tools::Object {
+            services: None,
+            components: Some(cdx::Components(vec![runi])),
+        }),
+        component: Some(entry(&inventory.workspace)),
+        ..Default::default()
+    };
 
-#[derive(Serialize)]
-struct Hash<'i> {
-    alg: &'static str,
-    content: &'i str,
-}
-
-#[derive(Serialize)]
-struct Licence<'i> {
-    expression: &'i str,
-}
-
-#[derive(Serialize)]
-struct Property<'i> {
-    name: &'static str,
-    value: &'i str,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Data<'i> {
-    r#type: &'static str,
-    name: &'i str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    classification: Option<&'static str>,
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    sensitive_data: &'i [String],
-    #[serde(skip_serializing_if = "Option::is_none")]
-    governance: Option<Governance<'i>>,
-}
-
-#[derive(Serialize)]
-struct Governance<'i> {
-    owners: [Party<'i>; 1],
-}
-
-#[derive(Serialize)]
-struct Party<'i> {
-    organization: Organization<'i>,
-}
-
-#[derive(Serialize)]
-struct Organization<'i> {
-    name: &'i str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    contact: Option<[Contact<'i>; 1]>,
-}
-
-#[derive(Serialize)]
-struct Contact<'i> {
-    name: &'i str,
-}
-
-pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> impl Serialize {
-    static NO_DEPENDENCIES: BTreeSet<String> = BTreeSet::new();
-    // An empty list would say that a crate needs no other one, which is not known here.
-    let known = inventory
+    // Dependencies between crates are unknown, and an empty list would claim that there are none.
+    let dependencies = inventory
         .components
         .iter()
-        .filter(|component| component.kind != Kind::Crate);
-    let ids = known
+        .filter(|component| component.kind != Kind::Crate)
         .chain([&inventory.workspace])
-        .map(|component| &component.id);
-    let dependencies = ids.map(|id| Dependencies {
-        r#ref: id,
-        depends_on: inventory.dependencies.get(id).unwrap_or(&NO_DEPENDENCIES),
-    });
-    Document {
-        schema: "http://cyclonedx.org/schema/bom-1.6.schema.json",
-        bom_format: "CycloneDX",
-        spec_version: "1.6",
-        serial_number: format!("urn:uuid:{uuid}"),
-        version: 1,
-        metadata: json!({
-            "timestamp": inventory.created,
-            "tools": { "components": [{ "type": "application", "name": "runi", "version": env!("CARGO_PKG_VERSION") }] },
-            "component": entry(&inventory.workspace),
-        }),
-        components: inventory.components.iter().map(entry).collect(),
-        dependencies: dependencies.collect(),
+        .map(|component| {
+            let ids = inventory.dependencies.get(&component.id);
+            Dependency {
+                dependency_ref: component.id.clone(),
+                dependencies: ids.into_iter().flatten().cloned().collect(),
+                provides: Vec::new(),
+            }
+        });
+
+    cdx::Bom {
+        spec_version: SpecVersion::V1_6,
+        serial_number: Some(uuid.into()),
+        metadata: Some(metadata),
+        components: Some(cdx::Components(
+            inventory.components.iter().map(entry).collect(),
+        )),
+        dependencies: Some(Dependencies(dependencies.collect())),
+        ..Default::default()
     }
 }
 
-fn entry(component: &Component) -> Entry<'_> {
-    let kind = match component.kind {
-        Kind::Workspace | Kind::Engine => "application",
-        Kind::Crate | Kind::Connector | Kind::Package | Kind::Plugin => "library",
-        Kind::Contract | Kind::Dataset => "data",
+fn entry(component: &Component) -> cdx::Component {
+    let classification = match component.kind {
+        Kind::Workspace | Kind::Engine => Classification::Application,
+        Kind::Crate | Kind::Connector | Kind::Package | Kind::Plugin => Classification::Library,
+        Kind::Contract | Kind::Dataset => Classification::Data,
     };
-    Entry {
-        r#type: kind,
-        bom_ref: &component.id,
-        name: &component.name,
-        version: &component.version,
-        description: &component.description,
-        hashes: (!component.sha256.is_empty()).then_some([Hash {
-            alg: "SHA-256",
-            content: &component.sha256,
-        }]),
-        licenses: (!component.licence.is_empty()).then_some([Licence {
-            expression: &component.licence,
-        }]),
-        purl: component.purl(),
-        properties: component
-            .properties
-            .iter()
-            .map(|(name, value)| Property { name, value })
-            .collect(),
-        data: (kind == "data").then(|| [data(component)]),
+    let hash = non_empty(&component.sha256).map(|digest| Hash {
+        alg: HashAlgorithm::SHA_256,
+        content: HashValue(digest.to_owned()),
+    });
+    let license = non_empty(&component.licence).map(LicenseChoice::expression);
+    let properties: Vec<Property> = component
+        .properties
+        .iter()
+        .map(|(name, value)| Property::new(name, value))
+        .collect();
+
+    cdx::Component {
+        bom_ref: Some(component.id.clone()),
+        version: non_empty(&component.version).map(NormalizedString::new),
+        description: non_empty(&component.description).map(NormalizedString::new),
+        hashes: hash.map(|hash| Hashes(vec![hash])),
+        licenses: license.map(|license| Licenses(vec![license])),
+        purl: component.purl().and_then(|purl| purl.parse().ok()),
+        properties: (!properties.is_empty()).then_some(Properties(properties)),
+        ..cdx::Component::new(classification, &component.name, "", None)
     }
 }
 
-fn data(component: &Component) -> Data<'_> {
-    Data {
-        r#type: if component.kind == Kind::Contract {
-            "definition"
-        } else {
-            "dataset"
-        },
-        name: &component.name,
-        classification: component.classification.map(|level| level.as_str()),
-        sensitive_data: &component.sensitive,
-        governance: component.owner.as_ref().map(|owner| Governance {
-            owners: [Party {
-                organization: organization(owner),
-            }],
-        }),
+/// The `data` property of a contract or dataset.
+///
+/// `cyclonedx-bom` 0.9 cannot write it as the schema requires: it models the arrays `data` and
+/// `sensitiveData` as single values, and capitalizes the key `organization`.
+fn data(component: &Component) -> Option<Value> {
+    let data_type = match component.kind {
+        Kind::Contract => "definition",
+        Kind::Dataset => "dataset",
+        _ => return None,
+    };
+
+    let mut data = json!({ "type": data_type, "name": component.name });
+    if let Some(level) = component.classification {
+        data["classification"] = level.as_str().into();
     }
+    if !component.sensitive.is_empty() {
+        data["sensitiveData"] = json!(component.sensitive);
+    }
+    if let Some(owner) = &component.owner {
+        let mut organization = json!({ "name": owner.name });
+        if let Some(contact) = &owner.contact {
+            organization["contact"] = json!([{ "name": contact }]);
+        }
+        data["governance"] = json!({ "owners": [{ "organization": organization }] });
+    }
+    Some(Value::Array(vec![data]))
 }
 
-fn organization(owner: &Owner) -> Organization<'_> {
-    Organization {
-        name: &owner.name,
-        contact: owner.contact.as_deref().map(|name| [Contact { name }]),
+fn non_empty(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_components_have_the_arrays_that_the_schema_requires() {
+        let mut contract = Component::new(Kind::Contract, "contract:User".to_owned(), "User");
+        contract.sensitive = vec!["email".to_owned(), "phone".to_owned()];
+        let inventory = Inventory {
+            workspace: Component::default(),
+            created: "2026-01-01T00:00:00Z".to_owned(),
+            components: vec![contract],
+            dependencies: Default::default(),
+        };
+
+        let bytes = document(&inventory, Uuid::nil()).unwrap();
+        let mut document: Value = serde_json::from_slice(&bytes).unwrap();
+        assert_eq!(document["metadata"]["timestamp"], inventory.created);
+        assert_eq!(
+            document["components"][0]["data"],
+            json!([{"type": "definition", "name": "User", "sensitiveData": ["email", "phone"]}])
+        );
+
+        // Once the library accepts this property, it can write it too, and `data` can go.
+        assert!(cdx::Bom::parse_json_value(document.clone()).is_err());
+        document["components"][0]["data"].take();
+        assert!(cdx::Bom::parse_json_value(document).is_ok());
     }
 }
