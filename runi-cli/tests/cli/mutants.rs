@@ -112,11 +112,13 @@ fn ci_systems_get_the_survivors_and_partitions_share_the_mutants() {
     let run = |more: &[&str]| {
         space.runi(&[&["test", "--mutants", "--changed-since", "HEAD"], more].concat())
     };
-    let failure = r#"<testcase name="mutant 6:33 boundary: &#62;= → &#62;" classname="features/a.dsl" file="features/a.dsl" line="6""#;
+    let failure =
+        r#"<testcase name="mutant 6:33 boundary: &gt;= → &gt;" classname="features/a.dsl""#;
     run(&["--format", "junit"]).exits(1).stdout_has(&[
-        r#"tests="7" failures="2" errors="0""#,
+        r#"tests="7" skipped="0" failures="2" errors="0""#,
         failure,
-        r#"<failure type="survived""#,
+        r#"file="features/a.dsl" line="6""#,
+        r#"type="survived">"#,
     ]);
     run(&["--format", "github"]).exits(1).stdout_has(&[
         "::error file=features/a.dsl,line=6,title=mutant 6%3A33 boundary",
@@ -136,7 +138,7 @@ fn ci_systems_get_the_survivors_and_partitions_share_the_mutants() {
     space.replace("features/a.dsl", "| large |", "| huge  |");
     run(&["--format", "junit"])
         .exits(1)
-        .stdout_has(&[r#"<failure type="failed""#]);
+        .stdout_has(&[r#"type="failed">"#]);
 }
 
 #[test]

@@ -57,11 +57,15 @@ fn formats_escape_what_the_workspace_contains() {
         "golden/rows.csv",
         "id,name\n1,\"</failure>&\u{1}```\n::warning::\"\n",
     );
-    let junit = space.runi(&["test", "--format", "junit"]).exits(1).stdout_has(&[
-        r#"<testsuites name="runi test" tests="2" failures="1" errors="0""#,
-        r#"<testcase name="example Double: twice" classname="features/steps.dsl" file="features/steps.dsl" line="6""#,
-        "&#60;/failure&#62;&#38;",
-    ]);
+    let junit = space
+        .runi(&["test", "--format", "junit"])
+        .exits(1)
+        .stdout_has(&[
+            r#"<testsuites name="runi test" tests="2" skipped="0" failures="1" errors="0""#,
+            r#"<testcase name="example Double: twice" classname="features/steps.dsl""#,
+            r#"file="features/steps.dsl" line="6""#,
+            "&lt;/failure&gt;&amp;",
+        ]);
     assert!(junit.stdout.matches("</failure>").count() == 1 && !junit.stdout.contains('\u{1}'));
     let github = space.runi(&["test", "--format", "github"]).exits(1).stdout;
     assert!(

@@ -1,6 +1,7 @@
 //! The results of tests for CI systems: JUnit, annotations of GitHub, and Markdown.
 
 use clap::ValueEnum;
+use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use runi_model::diagnostic::render::{escape_github_property, escape_github_text, repository_path};
 use runi_test::report::Outcome;
 use runi_test::runs::TestRuns;
@@ -108,89 +109,50 @@ pub(super) fn entries(tests: &[TestRuns]) -> Vec<Entry> {
 
 /// One `testsuite` for each file. `prefix` is the workspace's directory in its repository.
 pub(super) fn junit(tests: &[Entry], prefix: &str) -> String {
-    let totals = |tests: &[&Entry]| {
-        let errors = tests
-            .iter()
-            .filter(|test| {
-                test.problem
-                    .as_ref()
-                    .is_some_and(|problem| problem.kind == BROKEN)
-            })
-            .count();
-        let failures = tests.iter().filter(|test| test.problem.is_some()).count() - errors;
-        let time = tests
-            .iter()
-            .map(|test| test.duration)
-            .sum::<Duration>()
-            .as_secs_f64();
-        format!(
-            r#"tests="{}" failures="{failures}" errors="{errors}" time="{time:.3}""#,
-            tests.len()
-        )
-    };
-    let all: Vec<&Entry> = tests.iter().collect();
-    let mut files: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
-    tests
-        .iter()
-        .for_each(|test| files.entry(test.file_and_line().0).or_default().push(test));
-    let mut out = format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites name=\"runi test\" {}>\n",
-        totals(&all)
-    );
-    for (file, tests) in files {
-        let file = xml(&repository_path(prefix, file));
-        let _ = writeln!(
-            out,
-            r#"  <testsuite name="{file}" {} skipped="0">"#,
-            totals(&tests)
-        );
-        for test in tests {
-            let (name, line) = (xml(&test.name), xml(test.file_and_line().1));
-            let time = test.duration.as_secs_f64();
-            let _ = write!(
-                out,
-                r#"    <testcase name="{name}" classname="{file}" file="{file}" line="{line}" time="{time:.3}""#
-            );
-            let Some(Problem {
-                kind,
-                message,
-                text,
-            }) = &test.problem
-            else {
-                out.push_str("/>\n");
-                continue;
-            };
-            let (element, message, text) = (
-                if *kind == BROKEN { "error" } else { "failure" },
-                xml(message),
-                xml(text),
-            );
-            let _ = writeln!(
-                out,
-                ">\n      <{element} type=\"{kind}\" message=\"{message}\">{text}</{element}>\n    </testcase>"
-            );
-        }
-        out.push_str("  </testsuite>\n");
+    let mut suites = BTreeMap::new();
+    for test in tests {
+        let file = xml_safe(&repository_path(prefix, test.file_and_line().0));
+        let suite = suites
+            .entry(file.clone())
+            .or_insert_with(|| TestSuite::new(&file));
+        *suite.time.get_or_insert_default() += test.duration;
+        suite.add_test_case(junit_case(test, &file));
     }
-    out + "</testsuites>\n"
+
+    let mut report = Report::new("runi test");
+    report
+        .set_time(tests.iter().map(|test| test.duration).sum())
+        .add_test_suites(suites.into_values());
+    // Serializing to memory does not fail.
+    report.to_string().unwrap_or_default()
 }
 
-/// Escapes a text or the value of an attribute.
-fn xml(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' | '<' | '>' | '"' | '\'' | '\n' | '\r' | '\t' => {
-                out.push_str(&format!("&#{};", u32::from(c)))
-            }
-            // XML cannot contain these characters, not even as references.
-            _ if c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}') => {
-                out.extend(c.escape_unicode())
-            }
-            _ => out.push(c),
+fn junit_case(test: &Entry, file: &str) -> TestCase {
+    let mut status = match &test.problem {
+        None => TestCaseStatus::success(),
+        Some(problem) if problem.kind == BROKEN => {
+            TestCaseStatus::non_success(NonSuccessKind::Error)
         }
+        Some(_) => TestCaseStatus::non_success(NonSuccessKind::Failure),
+    };
+    if let Some(problem) = &test.problem {
+        status
+            .set_type(problem.kind)
+            .set_message(xml_safe(&problem.message))
+            .set_description(xml_safe(&problem.text));
     }
-    out
+
+    let mut case = TestCase::new(xml_safe(&test.name), status);
+    case.set_classname(file).set_time(test.duration);
+    case.extra.insert("file".into(), file.into());
+    case.extra
+        .insert("line".into(), test.file_and_line().1.into());
+    case
+}
+
+/// `quick-junit` strips control characters, but not these two, which XML also forbids.
+fn xml_safe(text: &str) -> String {
+    text.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
 }
 
 /// One annotation for each test that has not passed.

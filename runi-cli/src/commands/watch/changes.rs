@@ -1,102 +1,186 @@
 //! Waits until a file of the workspace changes.
 //!
-//! Linux reports changes. On other systems, with `--poll`, and if Linux refuses to watch more directories, the sizes and times of all files are
-//! compared. No code exists only for other systems, so the tests on Linux run all of it.
+//! Changes arrive as file system events. With `--poll`, or when the system cannot watch another
+//! directory, file sizes and modification times are compared instead.
 
+use notify::event::{CreateKind, ModifyKind};
+use notify::{
+    Config, ErrorKind, Event, EventKind, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher,
+};
 use std::fs::DirEntry;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
 /// Directories that are not watched. Tests themselves write to `.runi`, and the others are large and rarely have inputs of tests.
 const SKIPPED: [&str; 3] = [runi_state::DIRECTORY, ".git", "node_modules"];
-/// The shortest time between two comparisons.
-const PAUSE: Duration = Duration::from_millis(50);
-
-/// A way to learn about changes below a directory.
-trait Source {
-    fn has_changes(&self, root: &Path) -> bool;
-
-    /// `None` if later changes would be missed.
-    fn wait(&mut self, root: &Path, stops: Stops<'_>) -> Option<()>;
-}
-
-/// Whether to stop waiting. It is asked several times a second.
-type Stops<'a> = &'a dyn Fn() -> bool;
-
-type Open = fn(&Path) -> Option<Box<dyn Source>>;
-
-/// The sources that this system has besides [`Listing`].
-const REPORTED: &[Open] = &[
-    #[cfg(target_os = "linux")]
-    linux::Events::open,
-];
+/// The shortest time between two polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// An editor saves in several steps. They are over after this long without an event.
+const DEBOUNCE: Duration = Duration::from_millis(15);
+/// Limits how long a continuous writer can delay a round.
+const MAX_DEBOUNCE: Duration = Duration::from_millis(100);
+/// How often a wait checks whether it should stop.
+const STOP_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Changes {
     root: PathBuf,
-    source: Box<dyn Source>,
+    detector: ChangeDetector,
+}
+
+enum ChangeDetector {
+    Events(EventWatcher),
+    /// The last [`listing_digest`]. notify's `PollWatcher` cannot slow down for large workspaces.
+    Polling(u64),
 }
 
 impl Changes {
     pub(super) fn new(root: &Path, poll: bool) -> Self {
-        let reported = REPORTED
-            .iter()
-            .filter(|_| !poll)
-            .find_map(|open| open(root));
+        let detector = if !poll && let Ok(events) = EventWatcher::start(root) {
+            ChangeDetector::Events(events)
+        } else {
+            ChangeDetector::Polling(listing_digest(root))
+        };
         Self {
             root: root.to_owned(),
-            source: reported.unwrap_or_else(|| Box::new(Listing::of(root))),
+            detector,
         }
     }
 
     /// Whether something has changed since the last [`Self::wait`].
     pub(super) fn are_waiting(&self) -> bool {
-        self.source.has_changes(&self.root)
-    }
-
-    pub(super) fn wait(&mut self, stops: Stops<'_>) {
-        if self.source.wait(&self.root, stops).is_none() {
-            *self = Self::new(&self.root, true);
+        match &self.detector {
+            ChangeDetector::Events(events) => events.pending.any.load(SeqCst),
+            ChangeDetector::Polling(digest) => *digest != listing_digest(&self.root),
         }
     }
-}
 
-/// The digest of all names, sizes and times.
-#[derive(PartialEq)]
-struct Listing(u64);
-
-impl Listing {
-    fn of(root: &Path) -> Self {
-        let mut hasher = DefaultHasher::new();
-        walk(root, |entry, _| {
-            (
-                entry.path(),
-                entry
-                    .metadata()
-                    .ok()
-                    .map(|file| (file.len(), file.modified().ok())),
-            )
-                .hash(&mut hasher)
-        });
-        Self(hasher.finish())
-    }
-}
-
-impl Source for Listing {
-    fn has_changes(&self, root: &Path) -> bool {
-        *self != Self::of(root)
-    }
-
-    fn wait(&mut self, root: &Path, stops: Stops<'_>) -> Option<()> {
-        loop {
-            let start = Instant::now();
-            if std::mem::replace(self, Self::of(root)) != *self || stops() {
-                return Some(());
+    /// Blocks until something changes, or `should_stop` returns true.
+    pub(super) fn wait(&mut self, should_stop: &dyn Fn() -> bool) {
+        match &mut self.detector {
+            ChangeDetector::Events(events) => {
+                if let Err(error) = events.wait(&self.root, should_stop) {
+                    tracing::debug!(%error, "falling back to polling");
+                    *self = Self::new(&self.root, true);
+                }
             }
-            // A large workspace takes at most a fifth of a core.
-            std::thread::sleep(PAUSE.max(start.elapsed() * 4));
+            ChangeDetector::Polling(digest) => *digest = poll(&self.root, *digest, should_stop),
         }
     }
+}
+
+struct EventWatcher {
+    watcher: RecommendedWatcher,
+    pending: Arc<PendingEvents>,
+    wakeups: Receiver<()>,
+}
+
+/// Events are folded into flags, so that they do not pile up during a long round.
+#[derive(Default)]
+struct PendingEvents {
+    any: AtomicBool,
+    new_directories: AtomicBool,
+}
+
+impl EventWatcher {
+    fn start(root: &Path) -> notify::Result<Self> {
+        let pending = Arc::<PendingEvents>::default();
+        let (wake, wakeups) = sync_channel(1);
+        let shared = Arc::clone(&pending);
+        let on_event = move |event: notify::Result<Event>| {
+            if event.ok().is_none_or(|event| may_add_directory(&event)) {
+                shared.new_directories.store(true, SeqCst);
+            }
+            shared.any.store(true, SeqCst);
+            let _ = wake.try_send(());
+        };
+
+        // Access events are excluded: a round reads files, and would trigger the next one.
+        let config = Config::default().with_event_kinds(EventKindMask::CORE);
+        let mut events = Self {
+            watcher: RecommendedWatcher::new(on_event, config)?,
+            pending,
+            wakeups,
+        };
+        events.watch_directories(root)?;
+        Ok(events)
+    }
+
+    /// Watches each directory separately, because a recursive watch would include [`SKIPPED`].
+    fn watch_directories(&mut self, root: &Path) -> notify::Result<()> {
+        self.watcher.watch(root, RecursiveMode::NonRecursive)?;
+
+        // A directory may be unreadable or already gone. Only the watch limit loses events.
+        let mut result = Ok(());
+        walk(root, |entry, is_directory| {
+            if is_directory
+                && let Err(error) = self
+                    .watcher
+                    .watch(&entry.path(), RecursiveMode::NonRecursive)
+                && matches!(error.kind, ErrorKind::MaxFilesWatch)
+            {
+                result = Err(error);
+            }
+        });
+        result
+    }
+
+    /// Fails if later changes could be missed.
+    fn wait(&mut self, root: &Path, should_stop: &dyn Fn() -> bool) -> notify::Result<()> {
+        while let Err(error) = self.wakeups.recv_timeout(STOP_INTERVAL) {
+            if error == RecvTimeoutError::Disconnected {
+                return Err(notify::Error::generic("the watcher thread stopped"));
+            }
+            if should_stop() {
+                return Ok(());
+            }
+        }
+
+        let start = Instant::now();
+        while start.elapsed() < MAX_DEBOUNCE && self.wakeups.recv_timeout(DEBOUNCE).is_ok() {}
+
+        self.pending.any.store(false, SeqCst);
+        if self.pending.new_directories.swap(false, SeqCst) {
+            self.watch_directories(root)?;
+        }
+        Ok(())
+    }
+}
+
+fn may_add_directory(event: &Event) -> bool {
+    match event.kind {
+        EventKind::Create(CreateKind::File) | EventKind::Modify(ModifyKind::Data(_)) => false,
+        _ => event.need_rescan() || event.paths.iter().any(|path| path.is_dir()),
+    }
+}
+
+/// Waits until the digest differs from `last`, and returns it.
+fn poll(root: &Path, last: u64, should_stop: &dyn Fn() -> bool) -> u64 {
+    loop {
+        let start = Instant::now();
+        let digest = listing_digest(root);
+        if digest != last || should_stop() {
+            return digest;
+        }
+
+        // A large workspace takes at most a fifth of a core.
+        std::thread::sleep(POLL_INTERVAL.max(start.elapsed() * 4));
+    }
+}
+
+/// A hash of all paths, sizes and modification times.
+fn listing_digest(root: &Path) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    walk(root, |entry, _| {
+        entry.path().hash(&mut hasher);
+        if let Ok(file) = entry.metadata() {
+            (file.len(), file.modified().ok()).hash(&mut hasher);
+        }
+    });
+    hasher.finish()
 }
 
 /// Visits everything below `root`, and each directory before it is read. Links are not followed.
@@ -110,91 +194,6 @@ pub(super) fn walk(root: &Path, mut visit: impl FnMut(&DirEntry, bool)) {
             let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
             visit(&entry, is_directory);
             open.extend(is_directory.then(|| entry.path()));
-        }
-    }
-}
-
-#[cfg(target_os = "linux")]
-mod linux {
-    use super::{Source, Stops};
-    use rustix::event::{PollFd, PollFlags, Timespec, poll};
-    use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
-    use rustix::io::Errno;
-    use std::mem::MaybeUninit;
-    use std::os::fd::OwnedFd;
-    use std::path::Path;
-    use std::time::{Duration, Instant};
-
-    /// An editor saves in several steps. They are over after this time without an event.
-    const QUIET: Duration = Duration::from_millis(15);
-    /// A program that writes all the time does not delay a round for longer.
-    const LONGEST: Duration = Duration::from_millis(100);
-    /// The time between two questions whether to stop.
-    const TICK: Duration = Duration::from_millis(100);
-
-    pub(super) struct Events(OwnedFd);
-
-    impl Events {
-        pub(super) fn open(root: &Path) -> Option<Box<dyn Source>> {
-            let events = Self(inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok()?);
-            events.watch(root)?;
-            Some(Box::new(events))
-        }
-
-        /// Watches directories and not files, because editors replace files. `None` if the system has reached its limit.
-        fn watch(&self, root: &Path) -> Option<()> {
-            let flags = WatchFlags::CREATE
-                | WatchFlags::DELETE
-                | WatchFlags::MODIFY
-                | WatchFlags::MOVE
-                | WatchFlags::ATTRIB;
-            inotify::add_watch(&self.0, root, flags).ok()?;
-            let mut is_complete = true;
-            super::walk(root, |entry, is_directory| {
-                is_complete &= !is_directory
-                    || !matches!(
-                        inotify::add_watch(&self.0, entry.path(), flags),
-                        Err(Errno::NOSPC | Errno::NOMEM)
-                    );
-            });
-            is_complete.then_some(())
-        }
-
-        fn arrive_within(&self, time: Duration) -> bool {
-            let time = Timespec::try_from(time).ok();
-            poll(&mut [PollFd::new(&self.0, PollFlags::IN)], time.as_ref())
-                .is_ok_and(|ready| ready > 0)
-        }
-    }
-
-    impl Source for Events {
-        fn has_changes(&self, _: &Path) -> bool {
-            self.arrive_within(Duration::ZERO)
-        }
-
-        fn wait(&mut self, root: &Path, stops: Stops<'_>) -> Option<()> {
-            while !self.arrive_within(TICK) {
-                if stops() {
-                    return Some(());
-                }
-            }
-            let (start, mut has_directories) = (Instant::now(), false);
-            let mut buffer = [MaybeUninit::uninit(); 4096];
-            let mut reader = Reader::new(&self.0, &mut buffer);
-            while !reader.is_buffer_empty()
-                || (start.elapsed() < LONGEST && self.arrive_within(QUIET))
-            {
-                has_directories |= reader
-                    .next()
-                    .ok()?
-                    .events()
-                    .intersects(ReadFlags::ISDIR | ReadFlags::QUEUE_OVERFLOW);
-            }
-            if has_directories {
-                self.watch(root)
-            } else {
-                Some(())
-            }
         }
     }
 }
