@@ -1,6 +1,6 @@
 """Measures artifacts: `python benches/artifacts.py --runi target/dist/runi`.
 
-Compares `runi build` of many features with `runi check`, and `runi verify` of a large artifact with `openssl dgst -sha256`.
+Compares `runi build` of many features with `runi check`, and `runi artifact verify` of a large artifact with `openssl dgst -sha256`.
 """
 
 import argparse
@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-# A file of an artifact may have 64 MiB. Few, wide rows keep the tests of `runi sign` short.
+# A file of an artifact may have 64 MiB. Few, wide rows keep the tests of `runi artifact sign` short.
 ROWS_PER_FILE = 2_500
 ROW_BYTES = 10_000
 
@@ -64,11 +64,11 @@ def verify(runi, space, megabytes, rounds):
         (space / f"{name}.jsonl").write_text("".join(f'{{"order_id": {n}, "size": "large", "ordered_on": "2026-01-01"}}\n' for n in ids))
         goldens += f'  @golden(input="{name}.csv", output="{name}.jsonl", sink=sizes)\n'
     feature.write_text(feature.read_text().replace("  @golden(", goldens + "  @golden(", 1))
-    run(space, runi, "keys", "generate", "release")
+    run(space, runi, "artifact", "keys", "generate", "release")
     commit(space)
-    run(space, runi, "sign")
+    run(space, runi, "artifact", "sign")
     blobs = list((space / ".runi/artifact/blobs/sha256").iterdir())
-    verified, hashed = medians(rounds, lambda: run(space, runi, "verify"), lambda: run(space, "openssl", "dgst", "-sha256", *blobs))
+    verified, hashed = medians(rounds, lambda: run(space, runi, "artifact", "verify"), lambda: run(space, "openssl", "dgst", "-sha256", *blobs))
     size = sum(blob.stat().st_size for blob in blobs) / 1e6
     print(f"verify of {size:.0f} MB: {verified:.3f} s, openssl: {hashed:.3f} s, ratio {verified / hashed:.2f} (goal: about 1)")
 

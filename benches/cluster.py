@@ -82,10 +82,10 @@ class Runi(Cluster):
 
     def start(self, number):
         state = self.work / f"state-{number}"
-        join = [] if number == 0 or state.exists() else ["--join", self.run("cluster", "token").strip()]
+        join = [] if number == 0 or state.exists() else ["--join", self.run("cluster", "join-token").strip()]
         log = self.work / f"{number}.log"
         log.write_text("")
-        self.spawn(number, [self.program, "up", "--max-calls", "1000000", "--name", f"m{number}", "--listen", self.addresses[number], "--state", state, *join], env=self.environment)
+        self.spawn(number, [self.program, "up", "--rate-limit", "1000000", "--name", f"m{number}", "--listen", self.addresses[number], "--state", state, *join], env=self.environment)
         wait_until(lambda: re.search("Ready", log.read_text()))
 
     def run(self, *arguments, **options):
@@ -283,7 +283,7 @@ def placements(args, stack):
         (workspace / name).write_text(text)
     cluster = Runi(args, stack, 1)
     cluster.run("cluster", "drain", "m0")
-    token = cluster.run("cluster", "token", "--agent").strip()
+    token = cluster.run("cluster", "join-token", "--agent").strip()
     agents = subprocess.Popen([args.load, "agents", token, str(args.agents), str(args.runs)], stdout=subprocess.PIPE, text=True)
     stack.callback(agents.kill)
     assert agents.stdout.readline() == "ready\n"

@@ -83,7 +83,7 @@ def main():
         psql("drop table if exists copied", f"create table copied ({COLUMNS})", f"\\copy copied from '{given}' csv header")
 
     def run(scenario):
-        subprocess.run([runi, "run", scenario, "--again"], cwd=work, check=True, capture_output=True, env=os.environ)
+        subprocess.run([runi, "run", scenario, "--rerun"], cwd=work, check=True, capture_output=True, env=os.environ)
 
     psql(
         "drop table if exists sales, loaded, copied",

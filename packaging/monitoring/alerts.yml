@@ -7,13 +7,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The last run of {{ $labels.scenario }} in {{ $labels.environment }} has failed."
-          description: "`runi why {{ $labels.scenario }} --env {{ $labels.environment }}` explains it."
+          description: "`runi runs why {{ $labels.scenario }} --env {{ $labels.environment }}` explains it."
       - alert: RuniScheduleLate
         expr: max without (instance) (runi_schedule_late_seconds) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.scenario }} in {{ $labels.environment }} is late for its schedule."
-          description: "`runi ps --late` says by how much, and why."
+          description: "`runi runs ps --late` says by how much, and why."
       - alert: RuniDataIsOld
         expr: max without (instance) (runi_last_run_failed_checks{kind="freshness"}) > 0
         labels: { severity: warning }
@@ -32,13 +32,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A run of the herd {{ $labels.herd }} has waited for more than an hour."
-          description: "`runi ps` says what it waits for."
+          description: "`runi runs ps` says what it waits for."
       - alert: RuniBudgetWarning
         expr: max without (instance) (runi_budget_used_ratio{limit="warn"}) >= 1
         labels: { severity: warning }
         annotations:
           summary: "The herd {{ $labels.herd }} has reached the warning of its budget."
-          description: "`runi cost --herd {{ $labels.herd }}` shows what was expensive."
+          description: "`runi cluster cost --herd {{ $labels.herd }}` shows what was expensive."
       - alert: RuniBudgetUsedUp
         expr: max without (instance) (runi_budget_used_ratio{limit="stop"}) >= 1
         labels: { severity: critical }

@@ -45,7 +45,7 @@ def run(
     variables: Mapping[str, object] | None = None,
     start: date | str | None = None,
     end: date | str | None = None,
-    again: bool = False,
+    rerun: bool = False,
     keep_going: bool = False,
     raises: bool = True,
 ) -> RunResult:
@@ -55,7 +55,7 @@ def run(
         scenarios: Selectors such as `clean-orders+` or `layer:silver`. Without any, all scenarios run.
         start: The first hour, day or month of scenarios with `@interval`. The default is the last that has ended.
         end: The last one.
-        again: Also runs intervals that are done, and adds rows that an earlier run has added.
+        rerun: Also runs intervals that are done, and adds rows that an earlier run has added.
         keep_going: After a failure, runs the scenarios that do not depend on it.
 
     Raises:
@@ -63,7 +63,7 @@ def run(
         RunError: A scenario has failed, and `raises` is true.
     """
     workspace = Workspace.of(directory, env, variables)
-    document, ended = workspace.json(["run", *options(start=start, end=end, again=again, keep_going=keep_going)], scenarios)
+    document, ended = workspace.json(["run", *options(start=start, end=end, rerun=rerun, keep_going=keep_going)], scenarios)
     runs = [Run(record["slug"], record["status"], record.get("interval"), record, workspace) for record in document["runs"]]
     result = RunResult(ended.exit_code == 0, runs, document["not_run"], document["quarantined"])
     if result.ok or not raises:

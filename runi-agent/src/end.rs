@@ -204,7 +204,7 @@ fn recorded_failure(record: &Value) -> Option<String> {
     if let Some(error) = record.pointer("/error/message").and_then(Value::as_str) {
         // The options of `runi run` do not help here.
         let slug = record["slug"].as_str().unwrap_or_default();
-        let trigger = format!("`runi trigger {slug} --accept-gaps`");
+        let trigger = format!("`runi runs trigger {slug} --accept-gaps`");
         let error = error
             .replace(&format!("`runi run {slug} --accept-gaps`"), &trigger)
             .replace("`runi run --accept-gaps`", &trigger);

@@ -341,7 +341,9 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
             let compiled = Compiled::of(&artifact, &run.environment, variables, &engine);
             pipelines.extend(
                 compiled
-                    .map_err(|error| format!("with the values of `runi config list`: {error}"))?
+                    .map_err(|error| {
+                        format!("with the values of `runi cluster config list`: {error}")
+                    })?
                     .pipelines,
             );
         }
@@ -457,7 +459,7 @@ fn slice(
     let arguments = command
         .into_iter()
         .chain(during)
-        .chain(run.again.then_some("--again"));
+        .chain(run.again.then_some("--rerun"));
     let arguments = arguments
         .chain(run.following.is_some().then_some("--follow"))
         .chain(run.accept_gaps.then_some("--accept-gaps"));

@@ -89,7 +89,7 @@ impl FromStr for Invitation {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         read(JOIN, text).ok_or(
-            "use the whole text that `runi cluster token` prints, or an existing file with it",
+            "use the whole text that `runi cluster join-token` prints, or an existing file with it",
         )
     }
 }
@@ -98,7 +98,7 @@ impl FromStr for Location {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        read(LOGIN, text).ok_or("use the whole text that `runi auth trust` prints")
+        read(LOGIN, text).ok_or("use the whole text that `runi cluster auth trust` prints")
     }
 }
 

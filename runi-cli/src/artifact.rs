@@ -344,7 +344,7 @@ pub(crate) fn refuse(verification: &Verification, shell: &Shell) -> Exit {
         reasons.concat()
     ));
     let error = if is_unsigned {
-        error.hint("`runi sign` tests and signs it")
+        error.hint("`runi artifact sign` tests and signs it")
     } else {
         error
     };

@@ -284,7 +284,7 @@ impl Cluster {
         let found: Vec<&Scenario> = scenarios.iter().filter(is_wanted).collect();
         match found.as_slice() {
             [] => Err(CommandError::usage(format!("the cluster does not run `{name}`, or you may not see it"))
-                .hint("`runi ps` lists your scenarios")),
+                .hint("`runi runs ps` lists your scenarios")),
             [one] => one.last_run.clone().ok_or_else(|| CommandError::usage(format!("`{name}` has not run yet"))),
             [first, second, ..] => Err(CommandError::usage(format!(
                 "`{name}` runs in `{}` of `{}`, and in `{}` of `{}`",
@@ -331,7 +331,7 @@ pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
         Code::NotFound | Code::InvalidArgument => CommandError::usage(message),
         Code::FailedPrecondition | Code::Aborted | Code::AlreadyExists | Code::PermissionDenied => CommandError::problems(message),
         Code::Unauthenticated => CommandError::environment(message)
-            .hint("`runi login` gets new credentials; so do `runi auth token` for a script, `runi auth add` for an account, and `runi up` on the first member"),
+            .hint("`runi login` gets new credentials; so do `runi cluster auth token` for a script, `runi cluster auth add` for an account, and `runi up` on the first member"),
         _ if message.contains("leader") => CommandError::environment(message).hint("start the other members again"),
         _ => {
             let message = format!("the cluster at `{address}` does not answer: {message}");

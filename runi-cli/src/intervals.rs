@@ -132,7 +132,7 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// Replaces each pipeline with an interval by those of its intervals, in order of time. Without `--again`, those that are done are left
+    /// Replaces each pipeline with an interval by those of its intervals, in order of time. Without `--rerun`, those that are done are left
     /// out. `now` is in seconds since 1970.
     pub(crate) fn missing(
         &mut self,
@@ -194,8 +194,9 @@ impl<'a> Schedule<'a> {
             };
             let (missing, skipped): (Vec<Interval>, Vec<Interval>) =
                 wanted.into_iter().partition(|interval| {
-                    done.get(interval)
-                        .is_none_or(|last| self.options.anew || is_outdated(*interval, last))
+                    done.get(interval).is_none_or(|last| {
+                        self.options.rerun.is_requested() || is_outdated(*interval, last)
+                    })
                 });
             if !skipped.is_empty() {
                 let what = plural(skipped.len() as u64, unit.as_str());
@@ -203,7 +204,7 @@ impl<'a> Schedule<'a> {
                     Tone::Note,
                     "Skipped",
                     &format!(
-                        "{what} of `{}`, which ran before; `--again` runs them anew",
+                        "{what} of `{}`, which ran before; `--rerun` runs them anew",
                         pipeline.slug
                     ),
                 );
@@ -337,7 +338,7 @@ fn warn_of_later(
         return;
     };
     let mut again = format!(
-        "runi run {} --start {next} --end {last} --again",
+        "runi run {} --start {next} --end {last} --rerun",
         pipeline.slug
     );
     if pipeline.environment != DEFAULT_ENVIRONMENT {
@@ -386,7 +387,7 @@ fn logged(pipeline: &Pipeline, records: &[RunRecord]) -> BTreeMap<Interval, Done
         .collect()
 }
 
-/// After `--again`, names the scenarios that have not run, but read what was made anew.
+/// After `--rerun`, names the scenarios that have not run, but read what was made anew.
 pub(crate) fn offer_readers(
     workspace: &Workspace,
     selected: &[Pipeline],
@@ -412,7 +413,7 @@ pub(crate) fn offer_readers(
     if readers.is_empty() {
         return;
     }
-    // The selected intervals are done, so without `--again`, only their readers run.
+    // The selected intervals are done, so without `--rerun`, only their readers run.
     let (by_interval, others) = (
         selected.iter().any(|pipeline| pipeline.interval.is_some()),
         readers.join(" "),

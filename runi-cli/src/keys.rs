@@ -67,7 +67,7 @@ pub(crate) fn load(
         Some((name, why)) => Err(unusable(format!(
             "the key `{name}` {why}, so its signatures do not count"
         ))
-        .hint("`runi keys list` shows which keys are valid")),
+        .hint("`runi artifact keys list` shows which keys are valid")),
         None => Ok(found),
     }
 }
@@ -95,7 +95,7 @@ fn find(
             None => Err(unusable(format!(
                 "`{KEY_VARIABLE}` has another key than `Runi.toml` trusts"
             ))
-            .hint(format!("`runi keys trust NAME {public}` adds it"))),
+            .hint(format!("`runi artifact keys trust NAME {public}` adds it"))),
         };
     }
     let name = match name {
@@ -104,14 +104,14 @@ fn find(
     };
     let Some(key) = trusted.get(&name) else {
         return Err(unusable(format!("`Runi.toml` has no key `{name}`"))
-            .hint(format!("`runi keys generate {name}` creates one")));
+            .hint(format!("`runi artifact keys generate {name}` creates one")));
     };
     if let Some(identity) = key.identity() {
         return Ok((name, login(identity, settings)?));
     }
     let Some(path) = own(key) else {
         return Err(unusable(format!("the private key of `{name}` is not on this machine"))
-            .hint("`runi keys list` shows which ones you have, and `runi keys generate NAME` creates one of your own"));
+            .hint("`runi artifact keys list` shows which ones you have, and `runi artifact keys generate NAME` creates one of your own"));
     };
     let pem = std::fs::read_to_string(&path).map_err(CommandError::io("read", &path))?;
     Ok((
@@ -163,7 +163,7 @@ fn choose(
             "you have no valid key that this workspace trusts for {}",
             purpose.as_str()
         ))
-        .hint("`runi keys list` shows all keys, and `runi keys generate NAME` creates one")),
+        .hint("`runi artifact keys list` shows all keys, and `runi artifact keys generate NAME` creates one")),
         several => {
             let names: Vec<String> = several
                 .iter()

@@ -122,7 +122,7 @@ fn check_signatures(
     }
     refuse(&verification, shell);
     Err(CommandError::problems(format!("the package `{package}` is not verified"))
-        .hint("trust the key of its publisher with `runi keys trust NAME PUBLIC_KEY --signs packages`"))
+        .hint("trust the key of its publisher with `runi artifact keys trust NAME PUBLIC_KEY --signs packages`"))
 }
 
 /// Git runs in another directory, so a relative path has to become absolute.

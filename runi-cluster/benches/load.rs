@@ -61,7 +61,7 @@ enum Client {
 }
 
 impl Client {
-    /// `credentials` is the content of a file of `runi auth add`. etcd needs only the certificate in it, and without credentials no encryption.
+    /// `credentials` is the content of a file of `runi cluster auth add`. etcd needs only the certificate in it, and without credentials no encryption.
     fn new(
         kind: &str,
         address: &str,

@@ -223,7 +223,7 @@ impl Cluster {
                 demands,
             ),
             false => Consent::Missing(format!(
-                "the change waits for approvals: {}; others give them with `runi approve {id}`",
+                "the change waits for approvals: {}; others give them with `runi cluster approve {id}`",
                 missing.join(", ")
             )),
         })
@@ -369,7 +369,7 @@ impl Cluster {
     ) -> Result<api::Proposal, Status> {
         let missing = || {
             Status::not_found(format!(
-                "no change `{id}` waits for approvals; `runi approve` lists those that do"
+                "no change `{id}` waits for approvals; `runi cluster approve` lists those that do"
             ))
         };
         loop {

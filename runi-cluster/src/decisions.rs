@@ -57,7 +57,7 @@ impl Round {
         if nodes.len() > MAX_FLEET {
             tracing::warn!(
                 bytes = nodes.len(),
-                "the agents offer too much, so `runi why` cannot repeat this decision"
+                "the agents offer too much, so `runi runs why` cannot repeat this decision"
             );
             return Ok(());
         }

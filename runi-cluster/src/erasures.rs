@@ -134,7 +134,7 @@ impl Holds {
         if let Some(hold) = self.0.get(&run.id) {
             if let Some(replay) = &hold.replay {
                 return Some(format!(
-                    "waits for the replay {replay}, which could add the person; `runi cancel {replay}` stops that one"
+                    "waits for the replay {replay}, which could add the person; `runi runs cancel {replay}` stops that one"
                 ));
             }
             return (!hold.scenarios.is_disjoint(active)).then(|| {

@@ -237,7 +237,9 @@ impl Server {
             machine.write(directory)?;
         }
         let member = machine.member.ok_or_else(|| {
-            BarnError::Refused("this machine only runs scenarios; use `runi agent`".to_owned())
+            BarnError::Refused(
+                "this machine only runs scenarios; use `runi cluster agent`".to_owned(),
+            )
         })?;
         if !machine.has_started && !machine.is_founder {
             check_reachable(&address, &machine.addresses)?;
@@ -353,7 +355,7 @@ impl Server {
         })
     }
 
-    /// Follows the branches of `runi gitops add` whenever this member leads. It empties `directory`, and uses it for downloads.
+    /// Follows the branches of `runi cluster gitops add` whenever this member leads. It empties `directory`, and uses it for downloads.
     pub fn follow_branches(&self, directory: PathBuf, build: Build) {
         tokio::spawn(gitops::follow(self.cluster.clone(), directory, build));
     }

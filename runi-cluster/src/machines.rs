@@ -368,11 +368,11 @@ impl Cluster {
         let invitation_key = invitation_key(&request.secret);
         let found = leased::<StoredInvitation>(&self.barn, &invitation_key)?;
         let (invitation, invited, _) = found.ok_or_else(|| {
-            Status::permission_denied("the invitation has expired, or was revoked; `runi cluster token` creates another one")
+            Status::permission_denied("the invitation has expired, or was revoked; `runi cluster join-token` creates another one")
         })?;
         if request.member == invitation.only_agent {
             let (made, command) = if request.member {
-                ("machines that only run scenarios", "agent")
+                ("machines that only run scenarios", "cluster agent")
             } else {
                 ("members", "up")
             };
@@ -430,7 +430,7 @@ impl Cluster {
             None => {
                 if let Some(other) = &invitation.used_by {
                     let message = format!(
-                        "`{other}` has used this token; `runi cluster token` creates one for each member"
+                        "`{other}` has used this token; `runi cluster join-token` creates one for each member"
                     );
                     return Err(Status::permission_denied(message));
                 }

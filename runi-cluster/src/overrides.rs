@@ -282,7 +282,7 @@ impl Cluster {
             return Ok(revision);
         };
         let refuse = |reason: &str| {
-            let next = "`runi config list` shows the overrides, and `runi config unset` ends one";
+            let next = "`runi cluster config list` shows the overrides, and `runi cluster config unset` ends one";
             Status::failed_precondition(format!(
                 "an override does not fit this version: {reason}; {next}"
             ))

@@ -156,7 +156,7 @@ impl Cluster {
             }
             let Some(value) = value else {
                 return Ok(Err(format!(
-                    "the secret `{reference}` is missing; `runi secret set {herd}/{name}` stores it"
+                    "the secret `{reference}` is missing; `runi cluster secret set {herd}/{name}` stores it"
                 )));
             };
             values.insert(reference.clone(), Bytes::copy_from_slice(&value));

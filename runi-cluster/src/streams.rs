@@ -240,7 +240,7 @@ impl Streams {
                         .to_owned(),
                 ),
                 (_, Some(by)) => Some(format!(
-                    "{by} has paused it; `runi resume {}` lets it go on",
+                    "{by} has paused it; `runi runs resume {}` lets it go on",
                     run.scenario
                 )),
                 _ if is_replaced => Some("a newer run replaces it".to_owned()),
@@ -292,7 +292,7 @@ impl Streams {
                 format!("; streams keep their {UNTIL}, so add a machine")
             }
             Some((_, name)) => format!(
-                "; the stream `{name}` keeps its {UNTIL}, so raise `[quotas]`, or use `runi pause {name}`"
+                "; the stream `{name}` keeps its {UNTIL}, so raise `[quotas]`, or use `runi runs pause {name}`"
             ),
             None => String::new(),
         }
@@ -412,7 +412,7 @@ impl Cluster {
     }
 }
 
-/// The streams of a deployment, as `runi ps --schedules` lists them. The caller has to hide those of other herds.
+/// The streams of a deployment, as `runi runs ps --schedules` lists them. The caller has to hide those of other herds.
 pub(crate) fn describe(
     barn: &Barn,
     deployment: &Deployment,

@@ -31,12 +31,12 @@ impl Scope {
     pub(crate) fn check(&self, permission: Permission, herd: &str) -> Result<(), String> {
         if !self.herds.is_empty() && !self.herds.contains(herd) {
             return Err(format!(
-                "this token is not for the herd `{herd}`; `runi auth token --herd {herd}` creates one"
+                "this token is not for the herd `{herd}`; `runi cluster auth token --herd {herd}` creates one"
             ));
         }
         if !permission.follows_from(&self.can) {
             return Err(format!(
-                "this token cannot `{permission}`; `runi auth token --can {permission}` creates one that can"
+                "this token cannot `{permission}`; `runi cluster auth token --can {permission}` creates one that can"
             ));
         }
         Ok(())
@@ -247,7 +247,7 @@ impl Cluster {
             .find(|token| token.id == id);
         let found = found.ok_or_else(|| {
             Status::not_found(format!(
-                "you have no valid token `{id}`; `runi auth tokens` lists them"
+                "you have no valid token `{id}`; `runi cluster auth tokens` lists them"
             ))
         })?;
         // Perhaps nobody else could create accounts.
@@ -257,7 +257,7 @@ impl Cluster {
                 .is_some_and(|(own, _)| own.id == id)
         {
             return Err(Status::failed_precondition(
-                "you use this token; get another one with `runi auth add`, and revoke it with that",
+                "you use this token; get another one with `runi cluster auth add`, and revoke it with that",
             ));
         }
         let removal = Transaction::default().revoke(id);

@@ -114,7 +114,7 @@ pub enum EngineError {
         details: String,
     },
     #[error(
-        "the slice of step `{stage}` has ended before the run, so nothing was published; `runi why` names the cause"
+        "the slice of step `{stage}` has ended before the run, so nothing was published; `runi runs why` names the cause"
     )]
     SliceLost {
         stage: String,

@@ -86,7 +86,10 @@ impl<'a> Notes<'a> {
                 .connectors
                 .get(target.location)?
                 .notes(&target)?;
-            if target.location.format == Format::Delta && !notes.is_empty() && !self.options.anew {
+            if target.location.format == Format::Delta
+                && !notes.is_empty()
+                && !self.options.rerun.is_requested()
+            {
                 crate::sink::check_restores(&target)?;
             }
             let mut found: Vec<(Interval, Done)> =

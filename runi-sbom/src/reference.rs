@@ -9,7 +9,7 @@ use std::str::FromStr;
 /// Where artifacts of one workspace are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// The directory of an OCI image layout, or a file of `runi pack`.
+    /// The directory of an OCI image layout, or a file of `runi artifact pack`.
     Directory(PathBuf),
     /// A repository of an OCI registry.
     Registry {

@@ -330,7 +330,7 @@ fn changes(artifact: &Artifact, found: &Signatures) -> Result<String, String> {
         .filter(|since| Some(*since) < artifact.parsed_version());
     match earlier.max() {
         Some(since) => Ok(format!("no change since {since} is denied")),
-        None => Err("no trusted key has signed what has changed since an earlier version; use `runi sign --against`".to_owned()),
+        None => Err("no trusted key has signed what has changed since an earlier version; use `runi artifact sign --against`".to_owned()),
     }
 }
 

@@ -111,7 +111,7 @@ fn warn_of_failed(cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> 
         .collect();
     if !failed.is_empty() {
         shell.warn(&format!(
-            "the last runs of {0} have failed; `runi trigger {0}` runs them again",
+            "the last runs of {0} have failed; `runi runs trigger {0}` runs them again",
             failed.join(" ")
         ));
     }
@@ -128,7 +128,7 @@ pub(super) fn started(
     shell.status(Tone::Good, "Started", &plural(runs.len() as u64, "run"));
     if !wait {
         if !runs.is_empty() {
-            shell.help("`runi ps` shows how they are doing");
+            shell.help("`runi runs ps` shows how they are doing");
         }
         return Ok(Exit::Ok);
     }

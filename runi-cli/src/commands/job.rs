@@ -1,11 +1,12 @@
 //! Erasures and replays in a cluster. [`start`] asks for one, and waits. An agent then starts `runi job` in a slice, which does the same as
-//! `runi erase` or `runi replay`, and passes on what they print.
+//! `runi privacy erase` or `runi replay`, and passes on what they print.
 
-use super::trigger::target;
-use super::{erase, replay};
+use super::replay;
 use crate::artifact;
 use crate::cli::Global;
 use crate::cluster::{Cluster, once};
+use crate::commands::privacy::erase;
+use crate::commands::runs::trigger::target;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::print_state;
 use crate::shell::{Shell, Tone};
@@ -24,7 +25,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What `runi erase` and `runi replay` have in common.
+/// What `runi privacy erase` and `runi replay` have in common.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
     /// Do it in the cluster, with the version, the secrets and the data that its runs have
@@ -85,7 +86,7 @@ pub(super) fn start(
 ) -> Result<JobOutput, CommandError> {
     if !global.variables.is_empty() {
         return Err(CommandError::usage("`--var` does not apply to a cluster")
-            .hint("`runi config set` gives a variable another value there"));
+            .hint("`runi cluster config set` gives a variable another value there"));
     }
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
     let cluster = Cluster::connect()?;
@@ -101,7 +102,7 @@ pub(super) fn start(
     shell.status(
         Tone::Note,
         "Started",
-        &format!("the run {id}; it goes on without this command, `runi logs` shows its report, and `runi cancel` stops it"),
+        &format!("the run {id}; it goes on without this command, `runi runs logs` shows its report, and `runi runs cancel` stops it"),
     );
     let mut told = String::new();
     loop {

@@ -17,7 +17,7 @@ use std::path::PathBuf;
     after_help = "The token is valid for an hour. Commands renew it as long as the provider agrees. In a job of GitHub Actions with the permission `id-token: write`, nobody has to confirm anything.\n\nExamples:\n  runi login runi-login-eyJhZGR…\n  runi login\n  runi login runi-login-eyJhZGR… --id-token token.txt"
 )]
 pub(crate) struct LoginArgs {
-    /// Text that `runi auth trust` prints (default: the cluster that you have used last)
+    /// Text that `runi cluster auth trust` prints (default: the cluster that you have used last)
     #[arg(value_name = "CLUSTER")]
     pub cluster: Option<Location>,
     /// Address of the identity provider, if the cluster trusts several
@@ -38,7 +38,7 @@ pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<E
             .map(|login| login.location())
             .ok_or_else(|| {
                 CommandError::usage("you have not used a cluster yet")
-                    .hint("an administrator gets the text for `runi login` with `runi auth trust`")
+                    .hint("an administrator gets the text for `runi login` with `runi cluster auth trust`")
             })?,
     };
     let (provider, confirmation) = match &args.id_token {
@@ -100,7 +100,7 @@ fn choose(known: Vec<Provider>, wanted: Option<&str>) -> Result<Provider, Comman
         (Some(_), false) => Err(CommandError::usage(format!("the cluster trusts several identity providers: {}", names.join(", ")))
             .hint("choose one with `--provider`")),
         (None, _) if names.is_empty() => Err(CommandError::usage("the cluster trusts no identity provider")
-            .hint("an administrator can add one with `runi auth trust`, or create an account for you with `runi auth add`")),
+            .hint("an administrator can add one with `runi cluster auth trust`, or create an account for you with `runi cluster auth add`")),
         (None, _) => Err(CommandError::usage(format!("the cluster only trusts {}", names.join(", ")))),
     }
 }

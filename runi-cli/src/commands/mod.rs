@@ -1,75 +1,44 @@
 //! One file per command, with its arguments and the function that runs it. Libraries do the work; a command calls them and prints the results.
 
 mod add;
-mod agent;
 mod apply;
-mod approve;
-mod audit;
-mod auth;
+mod artifact;
 mod build;
-mod cancel;
-mod catalog;
 mod changelog;
 mod check;
 mod ci;
 mod cluster;
 mod compile;
 mod completions;
-mod config;
 mod contract;
-mod cost;
 mod dashboard;
-mod decrypt;
 mod diff;
 mod docs;
-mod erase;
-mod evidence;
 mod explain;
 mod fix;
 mod fmt;
-mod follow;
-mod gitops;
-mod growth;
 mod import;
 mod init;
-mod inspect;
 mod job;
-mod keys;
 mod lineage;
 mod login;
-mod logs;
 mod lsp;
-mod pack;
-mod pause;
 mod plan;
 mod plugin;
 mod privacy;
 mod promote;
-mod ps;
 mod publish;
-mod pull;
 mod repl;
 mod replay;
-mod rollback;
 mod run;
 mod runs;
-mod sbom;
-mod search;
-mod secret;
-mod secure;
-mod service;
 mod show;
-mod sign;
 mod synth;
 mod table;
 mod test;
-mod token;
-mod trigger;
 mod up;
 mod update;
-mod verify;
 mod watch;
-mod why;
 
 use crate::cli::Global;
 use crate::error::{CommandError, Exit};
@@ -82,11 +51,8 @@ pub(crate) const HEADINGS: &[(&str, &str)] = &[
     ("check", "Write and test"),
     ("run", "Run"),
     ("diff", "Review"),
-    ("privacy", "Personal data"),
     ("build", "Artifacts"),
-    ("login", "Deploy to a cluster"),
-    ("ps", "Operate a cluster"),
-    ("up", "Administer a cluster"),
+    ("login", "Clusters"),
 ];
 
 /// The commands, in the order of `runi --help`.
@@ -154,93 +120,26 @@ pub(crate) enum Command {
     Lineage(lineage::LineageArgs),
     /// Show where sensitive fields go, and the record of processing activities
     Privacy(privacy::PrivacyArgs),
-    /// Print an output with its encrypted fields in plain text
-    Decrypt(decrypt::DecryptArgs),
-    /// Remove the rows of a person from all outputs
-    Erase(erase::EraseArgs),
     /// Compile the workspace to an artifact that runs elsewhere
     Build(build::BuildArgs),
-    /// Test the artifact of the workspace, and sign it
-    Sign(sign::SignArgs),
     /// Copy the signed artifact to a registry
     Publish(publish::PublishArgs),
-    /// Copy an artifact from a registry
-    Pull(pull::PullArgs),
-    /// Write an artifact to one file
-    Pack(pack::PackArgs),
-    /// Check an artifact and its signatures
-    Verify(verify::VerifyArgs),
-    /// Show what is in an artifact, or compare two
-    Inspect(inspect::InspectArgs),
-    /// Find artifacts and contracts in a registry
-    Search(search::SearchArgs),
-    /// Print the bill of materials of an artifact
+    /// Sign, verify, inspect and transfer artifacts
     #[command(subcommand)]
-    Sbom(sbom::SbomCommand),
-    /// Look for vulnerabilities, secrets and licences in an artifact
-    Secure(secure::SecureArgs),
-    /// Create, list, replace and revoke keys for signing
-    #[command(subcommand)]
-    Keys(keys::KeysCommand),
+    Artifact(artifact::ArtifactCommand),
     /// Log in at a cluster with an identity provider
     Login(login::LoginArgs),
     /// Show what `runi apply` would change in the cluster
     Plan(plan::PlanArgs),
     /// Make the cluster run what the workspace declares
     Apply(apply::ApplyArgs),
-    /// List and approve the changes that wait for approvals
-    Approve(approve::ApproveArgs),
-    /// Make the cluster run an earlier version of the workspace again
-    Rollback(rollback::RollbackArgs),
-    /// Let the cluster follow a branch
-    #[command(subcommand)]
-    Gitops(gitops::GitopsCommand),
-    /// Override variables and limits in the cluster until a date
-    #[command(subcommand)]
-    Config(config::ConfigCommand),
-    /// Store, list and remove secrets of the cluster
-    #[command(subcommand)]
-    Secret(secret::SecretCommand),
-    /// List the scenarios of the cluster, or their schedules
-    Ps(ps::PsArgs),
-    /// Print what a run of the cluster has printed
-    Logs(logs::LogsArgs),
-    /// Explain what has happened to a run of the cluster
-    Why(why::WhyArgs),
-    /// Run scenarios of the cluster again
-    Trigger(trigger::TriggerArgs),
-    /// Stop a run of the cluster
-    Cancel(cancel::CancelArgs),
-    /// Let schedules start no more runs, and stop streams
-    #[command(
-        after_help = "The runs of a schedule go on if they have started, and `runi trigger` still works for them.\n\nExamples:\n  runi pause clean-orders\n  runi pause --env prod"
-    )]
-    Pause(pause::PauseArgs),
-    /// Let paused schedules and streams go on
-    #[command(
-        after_help = "They catch up with what they have missed, as far as `catch_up` allows.\n\nExamples:\n  runi resume clean-orders"
-    )]
-    Resume(pause::PauseArgs),
     /// Show datasets, runs and lineage in a browser
     Dashboard(dashboard::DashboardArgs),
-    /// List, describe and annotate the datasets of the cluster
-    Catalog(catalog::CatalogArgs),
-    /// Show what the runs of the cluster have used, and what this costs
-    Cost(cost::CostArgs),
     /// Run a cluster on this machine
     Up(up::UpArgs),
-    /// Run scenarios of a cluster on this machine
-    Agent(agent::AgentArgs),
     /// List, add and remove the machines of the cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Accounts of the cluster, and what they may do
-    #[command(subcommand)]
-    Auth(auth::AuthCommand),
-    /// Show who has changed what in the cluster
-    Audit(audit::AuditArgs),
-    /// Export access, approvals, changes and test results for an auditor
-    Evidence(evidence::EvidenceArgs),
     /// Do an erasure or a replay in a slice
     #[command(hide = true)]
     Job(job::JobArgs),
@@ -271,48 +170,20 @@ impl Command {
             Self::Add(args) => add::exec(args, global, shell),
             Self::Update(args) => update::exec(args, global, shell),
             Self::Build(args) => build::exec(args, global, shell),
-            Self::Inspect(args) => inspect::exec(args, global, shell),
-            Self::Sign(args) => sign::exec(args, global, shell),
-            Self::Verify(args) => verify::exec(args, global, shell),
             Self::Publish(args) => publish::exec(args, global, shell),
-            Self::Pack(args) => pack::exec(args, global, shell),
-            Self::Pull(args) => pull::exec(args, global, shell),
-            Self::Keys(command) => command.exec(global, shell),
-            Self::Sbom(command) => command.exec(global, shell),
-            Self::Search(args) => search::exec(args, global, shell),
-            Self::Secure(args) => secure::exec(args, global, shell),
+            Self::Artifact(command) => command.exec(global, shell),
             Self::Up(args) => up::exec(args, global, shell),
-            Self::Agent(args) => agent::exec(args, global, shell),
             Self::Login(args) => login::exec(args, global, shell),
-            Self::Auth(command) => command.exec(global, shell),
-            Self::Audit(args) => audit::exec(args, shell),
             Self::Cluster(command) => command.exec(global, shell),
             Self::Plan(args) => plan::exec(args, global, shell),
             Self::Apply(args) => apply::exec(args, global, shell),
-            Self::Rollback(args) => rollback::exec(args, global, shell),
-            Self::Gitops(command) => command.exec(global, shell),
-            Self::Approve(args) => approve::exec(args, shell),
-            Self::Config(command) => command.exec(global, shell),
-            Self::Evidence(args) => evidence::exec(args, shell),
-            Self::Ps(args) => ps::exec(args, global, shell),
             Self::Dashboard(args) => dashboard::exec(args, global, shell),
             Self::Docs(args) => docs::exec(args, global, shell),
-            Self::Catalog(args) => catalog::exec(args, global, shell),
-            Self::Cost(args) => cost::exec(args, global, shell),
-            Self::Trigger(args) => trigger::exec(args, global, shell),
-            Self::Pause(args) => pause::exec(args, false, global, shell),
-            Self::Resume(args) => pause::exec(args, true, global, shell),
-            Self::Cancel(args) => cancel::exec(args, global, shell),
-            Self::Logs(args) => logs::exec(args, global, shell),
-            Self::Why(args) => why::exec(args, global, shell),
-            Self::Secret(command) => command.exec(shell),
             Self::Runs(args) => runs::exec(args, global, shell),
             Self::Table(command) => command.exec(global, shell),
             Self::Lineage(args) => lineage::exec(args, global, shell),
             Self::Privacy(args) => privacy::exec(args, global, shell),
-            Self::Decrypt(args) => decrypt::exec(args, global, shell),
             Self::Replay(args) => replay::exec(args, global, shell),
-            Self::Erase(args) => erase::exec(args, global, shell),
             Self::Job(args) => job::exec(args, global, shell),
             Self::Lsp(args) => lsp::exec(args, global),
             Self::Completions(args) => completions::exec(args, shell),

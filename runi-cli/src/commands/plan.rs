@@ -1,9 +1,9 @@
 //! `runi plan`: compares what the workspace declares with what the cluster runs.
 
-use super::sign::test_and_sign;
 use crate::artifact;
 use crate::cli::{DataFormat, Global};
 use crate::cluster::Cluster;
+use crate::commands::artifact::sign::test_and_sign;
 use crate::error::{CommandError, Exit};
 use crate::render;
 use crate::render::text::{bytes, plural};

@@ -1,9 +1,9 @@
 //! `runi publish`: copies the verified artifact of the workspace to a registry.
 
-use super::inspect::compare;
 use crate::artifact::{self, describe, in_directory, name, refuse};
 use crate::baseline;
 use crate::cli::{DataFormat, Global};
+use crate::commands::artifact::inspect::compare;
 use crate::error::{CommandError, Exit};
 use crate::render::text::{bytes, table};
 use crate::shell::{Shell, Tone};
@@ -122,7 +122,7 @@ pub(super) fn exec(
         && let Err(error) = registry.list(&artifact)
     {
         shell.warn(&format!(
-            "`runi search` will not find the artifact: {error}"
+            "`runi artifact search` will not find the artifact: {error}"
         ));
     }
     if args.format == DataFormat::Json {
@@ -178,7 +178,7 @@ fn twin(
     // It stands in for the own artifact, so it has to fulfil the same policy.
     if let Some(check) = verify(&published, trust).failed().next() {
         return Err(CommandError::problems(format!("`{reference}` is another artifact, which is not verified: {}", check.detail))
-            .hint(format!("if it is yours, sign it again: `runi sign {reference}`; otherwise, raise `version` in Runi.toml"))
+            .hint(format!("if it is yours, sign it again: `runi artifact sign {reference}`; otherwise, raise `version` in Runi.toml"))
             .explained(ALREADY_PUBLISHED.id));
     }
     Ok(Some(published))

@@ -141,7 +141,7 @@ pub(super) fn work(
             .iter()
             .fold(refusal, |refusal, why| refusal.hint(why.clone())));
     }
-    let options = super::erase::options(
+    let options = crate::commands::privacy::erase::options(
         &workspace,
         &pipelines,
         matches!(action, Action::Corrected | Action::Unchanged),
@@ -240,21 +240,21 @@ fn refuse(pipeline: &Pipeline, why: &str, place: Option<&str>) -> CommandError {
     let (slug, again) = (
         &pipeline.slug,
         match pipeline.interval {
-            Some(_) => " --start INTERVAL --end INTERVAL --again",
+            Some(_) => " --start INTERVAL --end INTERVAL --rerun",
             // Without it, the run would find nothing new.
             None if place.is_none()
                 && pipeline
                     .sources()
                     .any(|(_, source)| source.reads_only_new()) =>
             {
-                " --again"
+                " --rerun"
             }
             None => "",
         },
     );
     let command = place.map_or_else(
         || format!("runi run {slug}"),
-        |place| format!("runi trigger {slug} {place}"),
+        |place| format!("runi runs trigger {slug} {place}"),
     );
     CommandError::problems(format!("`{slug}` cannot replay records: {why}")).hint(format!(
         "correct the source or the contract, and run `{command}{again}`"

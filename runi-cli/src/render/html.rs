@@ -24,14 +24,6 @@ pub(crate) fn page(title: &str, body: &str) -> String {
     )
 }
 
-/// A short word in a frame.
-pub(crate) fn tag(text: &str, is_highlighted: bool) -> String {
-    format!(
-        "<span class=\"tag{}\">{}</span>",
-        if is_highlighted { " hot" } else { "" },
-        escape(text)
-    )
-}
 
 /// Escapes text for elements and quoted attributes.
 pub(crate) fn escape(text: &str) -> String {

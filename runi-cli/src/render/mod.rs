@@ -1,6 +1,5 @@
 //! Renders the results of commands. Each module renders one kind of result, or one format.
 
-pub(crate) mod catalog;
 pub(crate) mod ci;
 pub(crate) mod cluster;
 pub(crate) mod cost;

@@ -79,7 +79,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         .iter()
         .filter(|output| output.reason == NotWritten::Unchanged)
     {
-        // With `since=`, the last run had other inputs, and `--again` would read all of them.
+        // With `since=`, the last run had other inputs, and `--rerun` would read all of them.
         let is_repeated = record.stream.is_none()
             && record.positions.is_empty()
             && record
@@ -87,7 +87,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
                 .iter()
                 .all(|stage| stage.kind != StageKind::Source || stage.rows_in > 0);
         let why = if is_repeated {
-            ": the last run had the same inputs and the same scenario; `--again` writes its rows once more"
+            ": the last run had the same inputs and the same scenario; `--rerun` writes its rows once more"
         } else {
             ""
         };

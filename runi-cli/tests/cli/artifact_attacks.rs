@@ -87,7 +87,10 @@ fn only_known_artifacts_are_signed_again() {
     let user = User::new();
     let (space, registry) = published(&user);
     let artifact = format!("{}/orders", text(registry.root()));
-    let sign = |artifact: &str, code: i32| user.runi(&space, &["sign", artifact]).exits(code);
+    let sign = |artifact: &str, code: i32| {
+        user.runi(&space, &["artifact", "sign", artifact])
+            .exits(code)
+    };
     // A stranger offers another artifact as that of the commit.
     let other = space.copied();
     other.replace("features/orders.dsl", "lower(trim(email))", "'x'");
@@ -105,18 +108,26 @@ fn only_known_artifacts_are_signed_again() {
     );
     sign(text(&other.path(".runi/artifact")), 1).stderr_has(&["E1103", "no commit of this branch"]);
     // After a revocation, the commit proves what the artifact contains.
-    user.runi(&space, &["keys", "revoke", "release"]).exits(0);
-    user.runi(&space, &["sign", &artifact, "--key", "release"])
+    user.runi(&space, &["artifact", "keys", "revoke", "release"])
+        .exits(0);
+    user.runi(&space, &["artifact", "sign", &artifact, "--key", "release"])
         .exits(4)
         .stderr_has(&["E1104", "was revoked"]);
-    user.runi(&space, &["keys", "generate", "new"]).exits(0);
-    let verify = |code: i32| user.runi(&space, &["verify", &artifact]).exits(code);
+    user.runi(&space, &["artifact", "keys", "generate", "new"])
+        .exits(0);
+    let verify = |code: i32| {
+        user.runi(&space, &["artifact", "verify", &artifact])
+            .exits(code)
+    };
     verify(1).stdout_has(&["`release` was revoked"]);
     sign(&artifact, 0).stderr_has(&["Signed", "`new`"]);
     verify(0).stdout_has(&["`new`"]);
     // The signatures of a file are in the file.
-    user.runi(&space, &["pack", &artifact, "--out", "orders.tar"])
-        .exits(0);
+    user.runi(
+        &space,
+        &["artifact", "pack", &artifact, "--out", "orders.tar"],
+    )
+    .exits(0);
     sign("orders.tar", 0);
 }
 
@@ -126,7 +137,7 @@ fn keys_for_packages_do_not_sign_artifacts() {
     let (space, registry) = published(&user);
     let artifact = format!("{}/orders", text(registry.root()));
     let public = user
-        .runi(&space, &["keys", "list", "--format", "json"])
+        .runi(&space, &["artifact", "keys", "list", "--format", "json"])
         .json()["release"]["public"]
         .as_str()
         .unwrap()
@@ -135,7 +146,9 @@ fn keys_for_packages_do_not_sign_artifacts() {
     other.write("Runi.toml", "[workspace]\nname = \"other\"\n");
     user.runi(
         &other,
-        &["keys", "trust", "supplier", &public, "--signs", "packages"],
+        &[
+            "artifact", "keys", "trust", "supplier", &public, "--signs", "packages",
+        ],
     )
     .exits(0);
     user.runi(&other, &["add", "orders", "--artifact", &artifact])
@@ -143,13 +156,13 @@ fn keys_for_packages_do_not_sign_artifacts() {
     // So this package is not one that nobody has signed.
     assert!(
         !user
-            .runi(&other, &["secure"])
+            .runi(&other, &["artifact", "secure"])
             .exits(0)
             .stderr
             .contains("W1208")
     );
     other.replace("Runi.toml", "name = \"other\"\n", "");
-    user.runi(&other, &["verify", &artifact])
+    user.runi(&other, &["artifact", "verify", &artifact])
         .exits(1)
         .stdout_has(&["`supplier` may not sign artifacts"]);
 }
@@ -176,7 +189,7 @@ fn a_package_stays_the_same_workspace() {
     let publish = |from: &str, to: &str| {
         space.replace("Runi.toml", from, to);
         space.commit(to);
-        user.runi(&space, &["sign"]).exits(0);
+        user.runi(&space, &["artifact", "sign"]).exits(0);
         user.runi(&space, &["publish", "--to", text(registry.root())])
             .exits(0);
     };
@@ -199,7 +212,7 @@ fn tags_of_a_registry_are_not_trusted() {
     let (space, registry) = published(&user);
     space.replace("Runi.toml", "1.0.0", "1.0.1");
     space.commit("1.0.1");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(&space, &["publish", "--to", text(registry.root())])
         .exits(0);
     // The old version gets the newest tag.
@@ -211,13 +224,14 @@ fn tags_of_a_registry_are_not_trusted() {
     let artifact = format!("{}/orders", text(registry.root()));
     user.runi(
         &production,
-        &["verify", &artifact, "--policy", "trusted.toml"],
+        &["artifact", "verify", &artifact, "--policy", "trusted.toml"],
     )
     .exits(0)
     .stderr_has(&["orders 1.0.1"]);
     user.runi(
         &production,
         &[
+            "artifact",
             "verify",
             &format!("{artifact}:9.0.0"),
             "--policy",
@@ -236,14 +250,14 @@ fn nothing_is_written_outside_of_the_target() {
     // The directory belongs to something else.
     let target = Space::empty();
     target.write("orders/index.json", "{\"my\":\"site\"}");
-    user.runi(&target, &["pull", &artifact])
+    user.runi(&target, &["artifact", "pull", &artifact])
         .exits(2)
         .stderr_has(&["has other files"]);
     assert_eq!(target.text("orders/index.json"), "{\"my\":\"site\"}");
 
     space.replace("Runi.toml", "name = \"orders\"", "name = \"../../escaped\"");
     space.commit("another name");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     let inside = Space::empty();
     user.runi(
         &space,
@@ -294,7 +308,7 @@ fn the_commit_must_have_the_files() {
     let space = workspace(&user);
     let uncommitted = |space: &Space| {
         user.runi(space, &["build"]).exits(0);
-        user.runi(space, &["inspect", "--format", "json"])
+        user.runi(space, &["artifact", "inspect", "--format", "json"])
             .exits(0)
             .json()["uncommitted"]
             == true
@@ -356,8 +370,8 @@ fn line_ends_of_windows_are_no_change() {
         "features/orders.dsl",
         space.text("features/orders.dsl").replace('\n', "\r\n"),
     );
-    user.runi(&space, &["sign"]).exits(0);
-    user.runi(&space, &["verify"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
+    user.runi(&space, &["artifact", "verify"]).exits(0);
 }
 
 #[test]
@@ -366,26 +380,32 @@ fn a_key_with_the_same_name_in_another_workspace_is_another_key() {
     let (one, other) = (workspace(&user), workspace(&user));
     assert_ne!(one.text("Runi.toml"), other.text("Runi.toml"));
     for space in [&one, &other, &one] {
-        user.runi(space, &["keys", "rotate", "release"]).exits(0);
+        user.runi(space, &["artifact", "keys", "rotate", "release"])
+            .exits(0);
         space.commit("another key");
-        user.runi(space, &["sign"])
+        user.runi(space, &["artifact", "sign"])
             .exits(0)
             .stderr_has(&["the key `release`"]);
     }
-    let listed = user.runi(&one, &["keys", "list"]).exits(0).stdout;
+    let listed = user
+        .runi(&one, &["artifact", "keys", "list"])
+        .exits(0)
+        .stdout;
     assert_eq!(listed.matches(" yes ").count(), 3, "{listed}");
     // Another member of the team signs a published version.
     let colleague = User::new();
     colleague
-        .runi(&other, &["keys", "generate", "alice"])
+        .runi(&other, &["artifact", "keys", "generate", "alice"])
         .exits(0);
     // `Runi.toml` has changed, but the artifact that is signed has not.
-    colleague.runi(&other, &["sign", ".runi/artifact"]).exits(0);
     colleague
-        .runi(&other, &["verify"])
+        .runi(&other, &["artifact", "sign", ".runi/artifact"])
+        .exits(0);
+    colleague
+        .runi(&other, &["artifact", "verify"])
         .exits(0)
         .stdout_has(&["`alice`, `release`"]);
-    user.runi(&other, &["keys", "revoke", "release"])
+    user.runi(&other, &["artifact", "keys", "revoke", "release"])
         .exits(0)
         .stderr_has(&["still trusted", "release-until-"]);
 }

@@ -44,10 +44,13 @@ fn changes_need_an_earlier_version_and_any_denial_wins() {
     let user = User::new();
     let space = workspace(&user);
     bump(&space, "1.0.0", "2.0.0");
-    user.runi(&space, &["sign"]).exits(0);
-    user.runi(&space, &["sign", "--against", ".runi/artifact:2.0.0"])
-        .exits(2)
-        .stderr_has(&["is not an earlier version"]);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
+    user.runi(
+        &space,
+        &["artifact", "sign", "--against", ".runi/artifact:2.0.0"],
+    )
+    .exits(2)
+    .stderr_has(&["is not an earlier version"]);
 
     let artifact = Artifact::open(&Reference::newest(space.path(".runi/artifact"))).unwrap();
     let mut policy = "[policy]\nrequire = [\"changes\"]\n".to_owned();
@@ -67,7 +70,7 @@ fn changes_need_an_earlier_version_and_any_denial_wins() {
             .unwrap();
     };
     let verify = |code: i32| {
-        user.runi(&space, &["verify", "--policy", "policy.toml"])
+        user.runi(&space, &["artifact", "verify", "--policy", "policy.toml"])
             .exits(code)
     };
     sign("ann", "2.0.0", false);
@@ -86,16 +89,21 @@ fn a_key_for_outputs_does_not_sign_artifacts() {
     let (user, machine) = (User::new(), User::new());
     let space = workspace(&user);
     machine
-        .runi(&space, &["keys", "generate", "runs", "--signs", "outputs"])
+        .runi(
+            &space,
+            &["artifact", "keys", "generate", "runs", "--signs", "outputs"],
+        )
         .exits(0);
-    machine.runi(&space, &["keys", "rotate", "runs"]).exits(0);
+    machine
+        .runi(&space, &["artifact", "keys", "rotate", "runs"])
+        .exits(0);
     space.commit("a key for outputs");
     machine.runi(&space, &["run", "--sign"]).exits(0);
-    user.runi(&space, &["verify", "out/sizes.csv"])
+    user.runi(&space, &["artifact", "verify", "out/sizes.csv"])
         .exits(0)
         .stderr_has(&["signed by `runs`"]);
     machine
-        .runi(&space, &["sign", "--key", "runs"])
+        .runi(&space, &["artifact", "sign", "--key", "runs"])
         .exits(4)
         .stderr_has(&["E1104", "may not sign artifacts"]);
     // Whoever has the key can change their own copy of the policy.
@@ -106,11 +114,13 @@ fn a_key_for_outputs_does_not_sign_artifacts() {
         trusted.replace("[\"outputs\"]", "[\"artifacts\"]"),
     );
     space.commit("evil");
-    machine.runi(&space, &["sign", "--key", "runs"]).exits(0);
-    user.runi(&space, &["verify", "--policy", "policy.toml"])
+    machine
+        .runi(&space, &["artifact", "sign", "--key", "runs"])
+        .exits(0);
+    user.runi(&space, &["artifact", "verify", "--policy", "policy.toml"])
         .exits(1)
         .stdout_has(&["`runs` may not sign artifacts"]);
-    user.runi(&space, &["verify", "out/sizes.csv"])
+    user.runi(&space, &["artifact", "verify", "out/sizes.csv"])
         .exits(1)
         .stderr_has(&["`runs` may not sign outputs"]);
 }
@@ -124,10 +134,10 @@ fn an_unsigned_earlier_version_does_not_decide_the_next_one() {
     bump(&space, "1.0.0", "1.0.1");
     plant(&user, &space, &registry);
     bump(&space, "1.0.1", "1.0.2");
-    user.runi(&space, &["sign", "--against", &place])
+    user.runi(&space, &["artifact", "sign", "--against", &place])
         .exits(1)
         .stderr_has(&["E1103", "1.0.1` is not verified"]);
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     let publish = |more: &[&str]| {
         user.runi(
             &space,
@@ -151,9 +161,10 @@ fn an_earlier_version_whose_key_has_ended_can_be_named_or_signed_again() {
         .unwrap()
         .to_owned();
     space.replace("Runi.toml", "public = ", "until = 2026-01-01\npublic = ");
-    user.runi(&space, &["keys", "generate", "new"]).exits(0);
+    user.runi(&space, &["artifact", "keys", "generate", "new"])
+        .exits(0);
     bump(&space, "1.0.0", "1.0.1");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     let publish = |more: &[&str]| {
         user.runi(
             &space,
@@ -163,7 +174,7 @@ fn an_earlier_version_whose_key_has_ended_can_be_named_or_signed_again() {
     let place = format!("{}/orders", text(registry.root()));
     publish(&[]).exits(1).stderr_has(&["expired", &digest]);
     publish(&["--dry-run", "--against", &format!("{place}@{digest}")]).exits(0);
-    user.runi(&space, &["sign", &format!("{place}:1.0.0")])
+    user.runi(&space, &["artifact", "sign", &format!("{place}:1.0.0")])
         .exits(0);
     publish(&[]).exits(0);
 }
@@ -175,7 +186,7 @@ fn an_unsigned_artifact_with_the_same_files_is_not_the_same() {
     plant(&user, &space, &registry);
     space.write("NOTES.md", "new");
     space.commit("notes");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(&space, &["publish", "--to", text(registry.root())])
         .exits(1)
         .stderr_has(&["E1105", "nobody has signed it"]);
@@ -188,12 +199,12 @@ fn a_clock_before_the_artifact_is_refused() {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     for (hours, code, line) in [(12, 0, "ok      clock"), (72, 1, "FAILED  clock")] {
         let done = user
-            .command(&space, &["sign"])
+            .command(&space, &["artifact", "sign"])
             .env("SOURCE_DATE_EPOCH", (now + hours * 3_600).to_string())
             .output()
             .unwrap();
-        CommandResult::new(done, &["sign"]).exits(0);
-        user.runi(&space, &["verify"])
+        CommandResult::new(done, &["artifact", "sign"]).exits(0);
+        user.runi(&space, &["artifact", "verify"])
             .exits(code)
             .stdout_has(&[line]);
     }
@@ -203,7 +214,7 @@ fn a_clock_before_the_artifact_is_refused() {
 fn the_strictest_entry_of_a_policy_counts() {
     let user = User::new();
     let space = workspace(&user);
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     let trusted = space.text("Runi.toml");
     let public = trusted
         .lines()
@@ -211,7 +222,7 @@ fn the_strictest_entry_of_a_policy_counts() {
         .unwrap();
     let verify = |policy: String| {
         space.write("policy.toml", policy);
-        user.runi(&space, &["verify", "--policy", "policy.toml"])
+        user.runi(&space, &["artifact", "verify", "--policy", "policy.toml"])
             .exits(1)
     };
     for (name, entry, reason) in [
@@ -241,22 +252,22 @@ fn no_command_goes_back_unless_the_version_is_named() {
     let (space, registry) = published(&user);
     let hidden = registry.copied();
     bump(&space, "1.0.0", "2.0.0");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(&space, &["publish", "--to", text(registry.root())])
         .exits(0);
     let production = production(&space);
     let runi = |args: &[&str]| user.runi(&production, args);
-    runi(&["pull", text(&registry.path("orders"))]).exits(0);
+    runi(&["artifact", "pull", text(&registry.path("orders"))]).exits(0);
     runi(&["run", "--artifact", "orders", "--policy", "trusted.toml"]).exits(0);
     let (before, old) = (
         production.contents("orders"),
         format!("{}/orders", text(hidden.root())),
     );
-    runi(&["pull", &old])
+    runi(&["artifact", "pull", &old])
         .exits(1)
         .stderr_has(&["E1103", "2.0.0 was pulled before"]);
     assert!(production.contents("orders") == before);
-    runi(&["verify", &old, "--policy", "trusted.toml"])
+    runi(&["artifact", "verify", &old, "--policy", "trusted.toml"])
         .exits(1)
         .stdout_has(&["FAILED  version", "2.0.0 ran here before"]);
     runi(&["test", "--artifact", &old, "--policy", "trusted.toml"])
@@ -264,17 +275,23 @@ fn no_command_goes_back_unless_the_version_is_named() {
         .stderr_has(&["2.0.0 ran here before"]);
     space.replace("Runi.toml", "version = \"2.0.0\"\n", "");
     space.commit("no version");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     let unnumbered = space.path(".runi/artifact");
-    runi(&["pull", text(&unnumbered)])
+    runi(&["artifact", "pull", text(&unnumbered)])
         .exits(1)
         .stderr_has(&["without a version", "2.0.0 was pulled before"]);
-    runi(&["verify", text(&unnumbered), "--policy", "trusted.toml"])
-        .exits(1)
-        .stdout_has(&["2.0.0 ran here before"]);
+    runi(&[
+        "artifact",
+        "verify",
+        text(&unnumbered),
+        "--policy",
+        "trusted.toml",
+    ])
+    .exits(1)
+    .stdout_has(&["2.0.0 ran here before"]);
     let named = format!("{old}:1.0.0");
-    runi(&["verify", &named, "--policy", "trusted.toml"]).exits(0);
-    runi(&["pull", &named]).exits(0);
+    runi(&["artifact", "verify", &named, "--policy", "trusted.toml"]).exits(0);
+    runi(&["artifact", "pull", &named]).exits(0);
 }
 
 #[test]
@@ -283,7 +300,7 @@ fn two_manifests_with_one_version_are_refused() {
     let (space, registry) = published(&user);
     break_contract(&space);
     space.commit("the same version");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     for (path, bytes) in space.contents(".runi/artifact/blobs") {
         registry.write(&path.replace(".runi/artifact", "orders"), bytes);
     }
@@ -294,7 +311,7 @@ fn two_manifests_with_one_version_are_refused() {
     });
     for version in ["", ":1.0.0"] {
         let artifact = format!("{}/orders{version}", text(registry.root()));
-        user.runi(&space, &["verify", &artifact])
+        user.runi(&space, &["artifact", "verify", &artifact])
             .exits(1)
             .stderr_has(&["E1101", "several artifacts have this version"]);
     }
@@ -318,8 +335,8 @@ fn an_artifact_is_read_once_to_verify_it() {
             env!("CARGO_BIN_EXE_runi"),
         ])
         .current_dir(space.root());
-    let done =
-        CommandResult::new(shell.output().unwrap(), &["verify"]).stdout_has(&["ok      contents"]);
+    let done = CommandResult::new(shell.output().unwrap(), &["artifact", "verify"])
+        .stdout_has(&["ok      contents"]);
     let read: usize = done
         .stdout
         .lines()
@@ -338,13 +355,13 @@ fn uncommitted_files_are_refused_whatever_is_required() {
         "Runi.toml",
         space.text("Runi.toml") + "\n[policy]\nrequire = [\"tests\"]\n",
     );
-    user.runi(&space, &["sign"]).exits(0);
-    user.runi(&space, &["verify"])
+    user.runi(&space, &["artifact", "sign"]).exits(0);
+    user.runi(&space, &["artifact", "verify"])
         .exits(1)
         .stdout_has(&["were not committed"]);
     space.commit("policy");
-    user.runi(&space, &["sign"]).exits(0);
-    user.runi(&space, &["verify"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
+    user.runi(&space, &["artifact", "verify"]).exits(0);
 }
 
 #[test]
@@ -357,7 +374,7 @@ fn a_comparison_with_an_older_version_does_not_hide_a_denied_change() {
         "Contract: More\n  @version(1.0.0)\n  @owner(shop)\n\n  id  int64  @required\n",
     );
     bump(&space, "1.0.0", "1.1.0");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     publish().exits(0);
     std::fs::remove_file(space.path("contracts/more.contract")).unwrap();
     space.write(
@@ -368,6 +385,7 @@ fn a_comparison_with_an_older_version_does_not_hide_a_denied_change() {
     user.runi(
         &space,
         &[
+            "artifact",
             "sign",
             "--against",
             &format!("{}/orders:1.0.0", text(registry.root())),

@@ -41,18 +41,17 @@ pub fn workspace(user: &User) -> Space {
         "name = \"my-workspace\"\n",
         "name = \"orders\"\nversion = \"1.0.0\"\n",
     );
-    user.runi(&space, &["keys", "generate", "release"]).exits(0);
+    user.runi(&space, &["artifact", "keys", "generate", "release"])
+        .exits(0);
     space.committed()
 }
 
 /// A registry with the signed artifact of [`workspace`].
 pub fn published(user: &User) -> (Space, Space) {
     let (space, registry) = (workspace(user), Space::empty());
-    user.runi(&space, &["sign"]).exits(0).stderr_has(&[
-        "Built orders 1.0.0",
-        "Signed orders 1.0.0",
-        "`release`",
-    ]);
+    user.runi(&space, &["artifact", "sign"])
+        .exits(0)
+        .stderr_has(&["Built orders 1.0.0", "Signed orders 1.0.0", "`release`"]);
     user.runi(&space, &["publish", "--to", text(registry.root())])
         .exits(0)
         .stderr_has(&["Fresh", "Published"]);
@@ -77,7 +76,9 @@ fn what_was_signed_runs_elsewhere() {
     let (space, registry) = published(&user);
     let production = production(&space);
     let artifact = format!("{}/orders:1.0.0", text(registry.root()));
-    let pulled = user.runi(&production, &["pull", &artifact]).exits(0);
+    let pulled = user
+        .runi(&production, &["artifact", "pull", &artifact])
+        .exits(0);
     pulled.stderr_has(&["Pulled orders 1.0.0", "orders`"]);
     user.runi(
         &production,
@@ -145,7 +146,7 @@ fn equal_workspaces_give_equal_bytes() {
     assert!(first.len() > 8, "{:?}", first.keys());
     assert!(first == build(&other, "America/New_York", "C"));
     for space in [&one, &other] {
-        user.runi(space, &["sign"]).exits(0);
+        user.runi(space, &["artifact", "sign"]).exits(0);
     }
     assert!(one.contents(".runi/artifact") == other.contents(".runi/artifact"));
 }
@@ -237,9 +238,10 @@ fn without_git_an_artifact_has_only_the_data_that_goldens_name() {
         built
     };
     let space = Space::fixture("trades");
-    user.runi(&space, &["keys", "generate", "release"]).exits(0);
+    user.runi(&space, &["artifact", "keys", "generate", "release"])
+        .exits(0);
     // Like `runi apply`, this tests the files of the artifact.
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     space.replace(feature, &format!("{named}, "), "");
     build(&space).stderr_has(&["cannot be tested", "data/instruments.csv", named]);
     build(&space).stderr_has(&["Fresh"]);
@@ -294,7 +296,7 @@ fn signatures_count_only_if_the_caller_trusts_them() {
     let verify = |code: i32| {
         user.runi(
             &production,
-            &["verify", &artifact, "--policy", "trusted.toml"],
+            &["artifact", "verify", &artifact, "--policy", "trusted.toml"],
         )
         .exits(code)
     };
@@ -305,7 +307,7 @@ fn signatures_count_only_if_the_caller_trusts_them() {
         "ok      tests",
     ]);
     // Without a policy of the caller, nothing is trusted, although the artifact contains one.
-    user.runi(&production, &["verify", &artifact])
+    user.runi(&production, &["artifact", "verify", &artifact])
         .exits(2)
         .stderr_has(&["--policy"]);
 
@@ -346,7 +348,7 @@ fn signatures_of_another_artifact_do_not_count() {
     let user = User::new();
     let (space, _) = published(&user);
     let signed = space.copied();
-    user.runi(&signed, &["sign"]).exits(0);
+    user.runi(&signed, &["artifact", "sign"]).exits(0);
     space.replace(
         "contracts/orders.contract",
         "@range(min=0)",
@@ -354,7 +356,7 @@ fn signatures_of_another_artifact_do_not_count() {
     );
     space.commit("another range");
     user.runi(&space, &["build"]).exits(0);
-    user.runi(&space, &["verify"])
+    user.runi(&space, &["artifact", "verify"])
         .exits(1)
         .stdout_has(&["ok      contents", "nobody has signed it"]);
 
@@ -387,7 +389,7 @@ fn signatures_of_another_artifact_do_not_count() {
         new["manifests"].as_array_mut().unwrap().push(referrer);
     }
     space.write(".runi/artifact/index.json", new.to_string());
-    user.runi(&space, &["verify"])
+    user.runi(&space, &["artifact", "verify"])
         .exits(1)
         .stdout_has(&["FAILED  signature   a signature is about another artifact"]);
 }
@@ -403,7 +405,7 @@ fn failed_tests_and_uncommitted_files_are_not_published() {
     let space = workspace(&user);
     let registry = Space::empty();
     space.replace("golden/sizes.jsonl", "{", "{\"size\":\"none\"}\n{");
-    user.runi(&space, &["sign"])
+    user.runi(&space, &["artifact", "sign"])
         .exits(1)
         .stderr_has(&["without a signature", "1 test failed"]);
     user.runi(&space, &["publish", "--to", text(registry.root())])
@@ -415,7 +417,7 @@ fn failed_tests_and_uncommitted_files_are_not_published() {
         "Feature:",
         "# not committed\nFeature:",
     );
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(&space, &["publish", "--to", text(registry.root())])
         .exits(1)
         .stderr_has(&["E1103", "not committed"]);
@@ -425,7 +427,7 @@ fn failed_tests_and_uncommitted_files_are_not_published() {
         "Runi.toml",
         format!("{manifest}\n[policy]\nallow_uncommitted = true\n"),
     );
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(&space, &["publish", "--to", text(registry.root())])
         .exits(0);
 }
@@ -453,7 +455,7 @@ fn a_published_version_never_changes() {
             manifest.replace(old, &format!("version = \"{version}\"")),
         );
         space.commit(version);
-        user.runi(&space, &["sign"]).exits(0);
+        user.runi(&space, &["artifact", "sign"]).exits(0);
     };
     // A killed process has left its place in another registry.
     let left = Space::empty();
@@ -464,7 +466,7 @@ fn a_published_version_never_changes() {
     // Only other files have changed.
     space.write("NOTES.md", "new");
     space.commit("notes");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     publish(0).stderr_has(&["have not changed since", "Unchanged"]);
     assert!(registry.contents("") == contents);
     change("@range(min=0)", "@range(min=0, max=1000000)", "1.0.0");
@@ -478,7 +480,9 @@ fn a_published_version_never_changes() {
     let found = user
         .runi(
             &registry,
-            &["search", "amount", "--in", ".", "--format", "json"],
+            &[
+                "artifact", "search", "amount", "--in", ".", "--format", "json",
+            ],
         )
         .exits(0)
         .array();
@@ -499,10 +503,20 @@ fn a_published_version_never_changes() {
     let artifact = format!("{}/orders", text(registry.root()));
     let policy = "\n[policy]\nrequire = [\"changes\"]\n";
     space.write("policy.toml", space.text("Runi.toml") + policy);
-    let verify = || user.runi(&space, &["verify", &artifact, "--policy", "policy.toml"]);
-    verify().exits(1).stdout_has(&["runi sign --against"]);
-    user.runi(&space, &["sign", &artifact, "--against", &artifact])
-        .exits(0);
+    let verify = || {
+        user.runi(
+            &space,
+            &["artifact", "verify", &artifact, "--policy", "policy.toml"],
+        )
+    };
+    verify()
+        .exits(1)
+        .stdout_has(&["runi artifact sign --against"]);
+    user.runi(
+        &space,
+        &["artifact", "sign", &artifact, "--against", &artifact],
+    )
+    .exits(0);
     verify()
         .exits(1)
         .stdout_has(&["a change since 1.0.0 is denied"]);
@@ -519,7 +533,13 @@ fn a_published_version_never_changes() {
     let old = Space::empty();
     user.runi(
         &old,
-        &["pull", &format!("{artifact}:1.0.0"), "--out", "orders"],
+        &[
+            "artifact",
+            "pull",
+            &format!("{artifact}:1.0.0"),
+            "--out",
+            "orders",
+        ],
     )
     .exits(0);
     let hidden = old.path("orders");
@@ -529,7 +549,7 @@ fn a_published_version_never_changes() {
     run(&format!("{}:1.0.0", text(&hidden))).exits(0);
     run(text(&hidden)).exits(0);
 
-    let inspect = |args: &[&str]| user.runi(&registry, &[&["inspect"], args].concat());
+    let inspect = |args: &[&str]| user.runi(&registry, &[&["artifact", "inspect"], args].concat());
     inspect(&["orders"])
         .exits(0)
         .stdout_has(&["orders 2.0.0", "  contracts/orders.contract"]);
@@ -549,15 +569,19 @@ fn a_replaced_key_stays_valid_for_some_time() {
     let user = User::new();
     let (space, registry) = published(&user);
     let artifact = format!("{}/orders", text(registry.root()));
-    user.runi(&space, &["keys", "rotate", "release"])
+    user.runi(&space, &["artifact", "keys", "rotate", "release"])
         .exits(0)
         .stderr_has(&["Rotated"]);
-    let listed = user.runi(&space, &["keys", "list"]).exits(0).stdout;
+    let listed = user
+        .runi(&space, &["artifact", "keys", "list"])
+        .exits(0)
+        .stdout;
     assert_eq!(listed.lines().count(), 3, "{listed}");
-    user.runi(&space, &["verify", &artifact])
+    user.runi(&space, &["artifact", "verify", &artifact])
         .exits(0)
         .stdout_has(&["by `release-until-"]);
-    user.runi(&space, &["sign", "--key", "release"]).exits(0);
+    user.runi(&space, &["artifact", "sign", "--key", "release"])
+        .exits(0);
     let old = listed
         .lines()
         .find_map(|line| {
@@ -566,29 +590,33 @@ fn a_replaced_key_stays_valid_for_some_time() {
                 .filter(|name| name.starts_with("release-until"))
         })
         .unwrap();
-    user.runi(&space, &["keys", "revoke", old]).exits(0);
-    user.runi(&space, &["verify", &artifact])
+    user.runi(&space, &["artifact", "keys", "revoke", old])
+        .exits(0);
+    user.runi(&space, &["artifact", "verify", &artifact])
         .exits(1)
         .stdout_has(&["was revoked"]);
     // A wrong passphrase, and a user without the key.
-    let mut command = space.command(&["sign", "--key", "release"]);
+    let mut command = space.command(&["artifact", "sign", "--key", "release"]);
     command
         .env("XDG_STATE_HOME", user.0.root())
         .env("RUNI_KEY_PASSPHRASE", "wrong horse");
-    CommandResult::new(command.output().unwrap(), &["sign"])
+    CommandResult::new(command.output().unwrap(), &["artifact", "sign"])
         .exits(4)
         .stderr_has(&["E1104", "passphrase"]);
     User::new()
-        .runi(&space, &["sign"])
+        .runi(&space, &["artifact", "sign"])
         .exits(4)
-        .stderr_has(&["E1104", "runi keys generate"]);
+        .stderr_has(&["E1104", "runi artifact keys generate"]);
 }
 
 #[test]
 fn the_bill_of_materials_has_code_and_data() {
     let user = User::new();
     let space = workspace(&user);
-    let cyclonedx = user.runi(&space, &["sbom", "export"]).exits(0).json();
+    let cyclonedx = user
+        .runi(&space, &["artifact", "sbom", "export"])
+        .exits(0)
+        .json();
     let components = cyclonedx["components"].as_array().unwrap();
     let find = |name: &str| {
         components
@@ -634,7 +662,7 @@ fn the_bill_of_materials_has_code_and_data() {
         );
     }
     let spdx = user
-        .runi(&space, &["sbom", "export", "--format", "spdx"])
+        .runi(&space, &["artifact", "sbom", "export", "--format", "spdx"])
         .exits(0)
         .json();
     assert_eq!(
@@ -649,10 +677,11 @@ fn an_artifact_fits_into_one_file() {
     let (space, registry) = published(&user);
     let production = production(&space);
     let artifact = format!("{}/orders", text(registry.root()));
-    user.runi(&production, &["pack", &artifact])
+    user.runi(&production, &["artifact", "pack", &artifact])
         .exits(0)
         .stderr_has(&["orders-1.0.0.tar"]);
-    user.runi(&space, &["pack", "--out", "orders.tar"]).exits(0);
+    user.runi(&space, &["artifact", "pack", "--out", "orders.tar"])
+        .exits(0);
     assert!(space.bytes("orders.tar") == production.bytes("orders-1.0.0.tar"));
     user.runi(
         &production,
@@ -671,7 +700,13 @@ fn an_artifact_fits_into_one_file() {
     production.write("changed.tar", packed);
     user.runi(
         &production,
-        &["verify", "changed.tar", "--policy", "trusted.toml"],
+        &[
+            "artifact",
+            "verify",
+            "changed.tar",
+            "--policy",
+            "trusted.toml",
+        ],
     )
     .exits(1);
 }
@@ -683,7 +718,7 @@ fn outputs_can_be_signed() {
     user.runi(&space, &["run", "--sign"])
         .exits(0)
         .stderr_has(&["Signed", ".sigstore.json"]);
-    user.runi(&space, &["verify", "out/sizes.csv"])
+    user.runi(&space, &["artifact", "verify", "out/sizes.csv"])
         .exits(0)
         .stderr_has(&[
             "written to `out/sizes.csv` by `clean-orders`",
@@ -691,7 +726,7 @@ fn outputs_can_be_signed() {
         ]);
     let sizes = space.bytes("out/sizes.csv");
     space.write("out/sizes.csv", space.bytes("out/orders.parquet"));
-    user.runi(&space, &["verify", "out/sizes.csv"])
+    user.runi(&space, &["artifact", "verify", "out/sizes.csv"])
         .exits(1)
         .stderr_has(&["the signed content of `out/orders.parquet`"]);
     space.write("out/sizes.csv", sizes);
@@ -710,6 +745,7 @@ fn outputs_can_be_signed() {
         other.write(to, space.bytes(from));
     }
     let args = [
+        "artifact",
         "verify",
         "sizes.csv",
         "--bundle",

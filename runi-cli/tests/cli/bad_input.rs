@@ -332,7 +332,7 @@ fn text(path: &str, bytes: &[u8]) -> CommandResult {
         &["fix"],
         &["run"],
         &["test"],
-        &["contract", "catalog"],
+        &["contract", "hash"],
     ] {
         let code = space.runi(args).code;
         assert!(matches!(code, Some(0 | 1)), "{args:?}: {code:?}");

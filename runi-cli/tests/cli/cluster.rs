@@ -134,7 +134,7 @@ impl Cluster {
     fn add_three(&mut self, data: &Path) {
         self.add("one", data, MEMBER);
         for name in ["two", "three"] {
-            let token = self.text(data, &["cluster", "token"]);
+            let token = self.text(data, &["cluster", "join-token"]);
             self.add(name, data, &[MEMBER, &["--join", token.trim()]].concat());
         }
         self.wait_for(data, &["cluster", "status"], |status| {
@@ -236,7 +236,7 @@ impl Cluster {
     fn set_secret(&self, directory: &Path, name: &str) -> Output {
         let value = self.home.path().join("value");
         std::fs::write(&value, "hunter2").unwrap();
-        self.command(directory, &["secret", "set", name])
+        self.command(directory, &["cluster", "secret", "set", name])
             .stdin(std::fs::File::open(value).unwrap())
             .output()
             .unwrap()
@@ -287,6 +287,7 @@ impl Cluster {
         self.text(
             directory,
             &[
+                "cluster",
                 "auth",
                 "add",
                 name,

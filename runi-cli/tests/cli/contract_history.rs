@@ -271,30 +271,6 @@ fn the_changelog_lists_changes_by_kind() {
         .stderr_has(&["there is no version tag before HEAD"]);
 }
 
-#[test]
-fn the_catalog_can_be_browsed() {
-    let space = Space::fixture("trades");
-    let page = space
-        .runi(&["contract", "catalog", "--format", "html"])
-        .exits(0);
-    page.stdout_has(&[
-        "<!doctype html>",
-        "id=\"TradeRaw\"",
-        "Read by",
-        "Written by",
-        "pii: email",
-    ]);
-    let space = Space::rows("id\n1\n");
-    space.write(
-        "contracts/row.contract",
-        ROW.replace("One row.", "<script>alert(1)</script> & more"),
-    );
-    let page = space
-        .runi(&["contract", "catalog", "--format", "html"])
-        .exits(0);
-    page.stdout_has(&["&lt;script&gt;alert(1)&lt;/script&gt; &amp; more"]);
-}
-
 fn two(a: &str, b: &str) -> String {
     let body = |name: &str, more: &str| {
         format!(

@@ -237,7 +237,7 @@ fn a_day_with_a_changed_row_cannot_run_again() {
             .map(|id| format!("{},5,{amount}\n", day * 100 + id))
             .collect();
         space.write(&format!("days/{name}.csv"), format!("id,at,amount\n{rows}"));
-        space.runi(&["run", "days", "--start", &name, "--end", &name, "--again"])
+        space.runi(&["run", "days", "--start", &name, "--end", &name, "--rerun"])
     };
     for number in 1..=3 {
         day(number, 1).exits(0);

@@ -1,4 +1,4 @@
-//! `@mask(encrypt)` from the source to `runi decrypt`.
+//! `@mask(encrypt)` from the source to `runi privacy decrypt`.
 
 use crate::support::Space;
 use serde_json::{Value, json};
@@ -93,7 +93,15 @@ fn every_format_is_decrypted_again() {
         }
         let done = run(
             &space,
-            &["decrypt", path, "--contract", "Customer", "--env", "prod"],
+            &[
+                "privacy",
+                "decrypt",
+                path,
+                "--contract",
+                "Customer",
+                "--env",
+                "prod",
+            ],
         )
         .exits(0);
         assert_eq!(lines(&done.stdout), plain(), "{kind}");
@@ -112,6 +120,7 @@ fn an_earlier_key_is_named() {
     run(&space, &["run", "--env", "prod"]).exits(0);
     space.write("Runi.toml", MANIFEST);
     let decrypt = [
+        "privacy",
         "decrypt",
         "out/c.csv",
         "--contract",
@@ -152,6 +161,7 @@ fn changed_and_moved_values_are_reported() {
     let space = customers("csv", "out/c.csv");
     run(&space, &["run", "--env", "prod"]).exits(0);
     let decrypt = [
+        "privacy",
         "decrypt",
         "out/c.csv",
         "--contract",
@@ -177,7 +187,13 @@ fn changed_and_moved_values_are_reported() {
         .stderr_has(&["E0818", "is not an encrypted value"]);
     run(
         &space,
-        &["decrypt", "out/c.csv", "--contract", "CustomerRaw"],
+        &[
+            "privacy",
+            "decrypt",
+            "out/c.csv",
+            "--contract",
+            "CustomerRaw",
+        ],
     )
     .exits(2)
     .stderr_has(&["no field with `@mask(encrypt)`"]);
@@ -188,6 +204,7 @@ fn plain_text_stays_out_of_the_workspace() {
     let space = customers("csv", "out/c.csv");
     run(&space, &["run", "--env", "prod"]).exits(0);
     let decrypt = [
+        "privacy",
         "decrypt",
         "out/c.csv",
         "--contract",

@@ -1,4 +1,4 @@
-//! `runi erase`. `tests/oracles/erasure` checks the same with other readers, PostgreSQL and an object store.
+//! `runi privacy erase`. `tests/oracles/erasure` checks the same with other readers, PostgreSQL and an object store.
 
 use crate::support::{CommandResult, Space};
 use serde_json::Value;
@@ -144,7 +144,7 @@ fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
     // The table gets an old version.
     space.runi(&["run", "customers"]).exits(0);
     let before = space.contents("out");
-    let preview = space.runi(&["erase", ANN]).exits(1).stdout_has(&[
+    let preview = space.runi(&["privacy", "erase", ANN]).exits(1).stdout_has(&[
         "in/customers.csv: Runi does not change sources",
         "out/shifted.csv: it has `id`",
     ]);
@@ -153,7 +153,7 @@ fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
     assert!(!files_with(&space, "out/customers/_delta_log", "\"ann@").is_empty());
 
     let done = space
-        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .runi(&["privacy", "erase", ANN, "--yes", "--format", "json"])
         .exits(1);
     let removed = [
         ("out/customers", 2),
@@ -230,7 +230,7 @@ fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
             "2026-01-01",
             "--end",
             "2026-01-02",
-            "--again",
+            "--rerun",
         ])
         .exits(0);
     assert_eq!(column(&space, "out/orders", "amount"), ["21", "90"]);
@@ -245,7 +245,7 @@ fn a_checkpoint_that_a_killed_erasure_has_left_is_deleted_and_later_ones_stay() 
         space.runi(&["run", "customers"]).exits(0);
     }
     let with_ann = space.bytes(&checkpoint(9));
-    space.runi(&["erase", ANN, "--yes"]).exits(1);
+    space.runi(&["privacy", "erase", ANN, "--yes"]).exits(1);
     space.write(&checkpoint(9), with_ann);
     std::fs::remove_file(
         space
@@ -253,11 +253,11 @@ fn a_checkpoint_that_a_killed_erasure_has_left_is_deleted_and_later_ones_stay() 
             .join("out/customers/_delta_log/00000000000000000000.json"),
     )
     .unwrap();
-    space.runi(&["erase", ANN, "--yes"]).exits(1);
+    space.runi(&["privacy", "erase", ANN, "--yes"]).exits(1);
     assert!(!space.exists(&checkpoint(9)));
 
     space.runi(&["run", "customers"]).exits(0);
-    space.runi(&["erase", "Customer.email=nobody@example.com", "--yes"]);
+    space.runi(&["privacy", "erase", "Customer.email=nobody@example.com", "--yes"]);
     assert!(space.exists(&checkpoint(10)));
 }
 
@@ -284,7 +284,7 @@ fn readers_of_a_changed_output_add_no_row_twice() {
         ),
     ];
     let space = shop(&sources.map(|(name, source)| reader(name, source)).concat());
-    space.runi(&["erase", ANN, "--yes"]).exits(1);
+    space.runi(&["privacy", "erase", ANN, "--yes"]).exits(1);
     space.runi(&["run", "read-*"]).exits(0);
     for (name, _) in sources {
         assert_eq!(
@@ -310,7 +310,7 @@ fn readers_of_a_changed_output_add_no_row_twice() {
         ])
         .exits(0);
     space.write("in/customers.csv", "id,email,age,invited_by\n");
-    let zed = ["erase", "Customer.email=zed@example.com", "--yes"];
+    let zed = ["privacy", "erase", "Customer.email=zed@example.com", "--yes"];
     space.runi(&zed).exits(1).stdout_has(&[
         "run `runi run read-versions`",
         "out/customers: its rows stay",
@@ -337,12 +337,12 @@ fn rows_that_may_be_of_other_people_stay() {
     );
     space.runi(&["run", "all"]).exits(0);
     space
-        .runi(&["erase", "Customer.age=40", "--yes"])
+        .runi(&["privacy", "erase", "Customer.age=40", "--yes"])
         .exits(1)
         .stderr_has(&["may be several people; nothing was erased"]);
 
     let done = space
-        .runi(&["erase", "Customer.id=007", "--yes", "--format", "json"])
+        .runi(&["privacy", "erase", "Customer.id=007", "--yes", "--format", "json"])
         .exits(1);
     assert_eq!(column(&space, "out/all.csv", "id"), ["6"]);
     assert_eq!(place(&done, "out/all.csv")["found"]["shared_rows"], 1);
@@ -354,7 +354,7 @@ fn rows_that_may_be_of_other_people_stay() {
     );
     assert_eq!(column(&space, "out/orders", "order_id"), ["1", "5", "7"]);
     space
-        .runi(&["erase", "Customer.id=7", "--yes", "--with", "Order"])
+        .runi(&["privacy", "erase", "Customer.id=7", "--yes", "--with", "Order"])
         .exits(1);
     assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
 }
@@ -398,7 +398,7 @@ fn joins_and_windows_do_not_make_rows_of_others_the_persons() {
     );
     run(&space);
     let done = space
-        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .runi(&["privacy", "erase", ANN, "--yes", "--format", "json"])
         .exits(1);
     assert_eq!(column(&space, "out/bought.csv", "number"), ["20"]);
     assert_eq!(column(&space, "out/elder.csv", "number"), ["30", "40"]);
@@ -423,7 +423,7 @@ fn a_missing_key_is_reported_and_no_message_has_the_value() {
     let space = shop("");
     std::fs::remove_dir_all(space.path(".runi/secrets")).unwrap();
     let done = space
-        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .runi(&["privacy", "erase", ANN, "--yes", "--format", "json"])
         .exits(1);
     for path in ["out/hashed.csv", "out/secret.jsonl"] {
         assert!(
@@ -441,7 +441,7 @@ fn a_missing_key_is_reported_and_no_message_has_the_value() {
     ] {
         assert!(
             !space
-                .runi(&["erase", arguments[0], arguments[1]])
+                .runi(&["privacy", "erase", arguments[0], arguments[1]])
                 .exits(2)
                 .stderr
                 .contains("4711"),
@@ -456,7 +456,7 @@ fn a_missing_key_is_reported_and_no_message_has_the_value() {
     ] {
         assert!(
             !space
-                .runi(&["erase", subject])
+                .runi(&["privacy", "erase", subject])
                 .exits(2)
                 .stderr
                 .replace("Customer.email=ann@example.com`", "")
@@ -487,7 +487,7 @@ fn an_erasure_is_complete_when_the_source_has_forgotten_the_person() {
         let subject = std::fs::File::open(space.path("subject")).unwrap();
         CommandResult::new(
             space
-                .command(&["erase", "Order.email", "--yes"])
+                .command(&["privacy", "erase", "Order.email", "--yes"])
                 .stdin(subject)
                 .output()
                 .unwrap(),
@@ -519,12 +519,12 @@ fn a_key_that_somebody_else_has_too_removes_nothing() {
             "2026-01-01",
             "--end",
             "2026-01-01",
-            "--again",
+            "--rerun",
         ])
         .exits(0);
     space.runi(&["run", "lines"]).exits(0);
     let done = space
-        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .runi(&["privacy", "erase", ANN, "--yes", "--format", "json"])
         .exits(1);
     for path in ["out/orders", "out/lines.parquet"] {
         assert_eq!(column(&space, path, "order_id"), ["1"], "{path}");
@@ -541,12 +541,12 @@ fn a_key_beside_no_address_may_be_that_of_a_stranger() {
     );
     let before = space.contents("out");
     space
-        .runi(&["erase", ANN, "--yes"])
+        .runi(&["privacy", "erase", ANN, "--yes"])
         .exits(1)
         .stderr_has(&["or none", "nothing was erased"]);
     assert_eq!(space.contents("out"), before);
     space
-        .runi(&["erase", ANN, "--yes", "--one-person"])
+        .runi(&["privacy", "erase", ANN, "--yes", "--one-person"])
         .exits(1);
     assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
 }
@@ -576,7 +576,7 @@ fn a_joined_row_with_a_key_of_somebody_else_stays() {
     );
     run(&space);
     let done = space
-        .runi(&["erase", ANN, "--yes", "--format", "json"])
+        .runi(&["privacy", "erase", ANN, "--yes", "--format", "json"])
         .exits(1);
     for (path, left) in [("out/customer_id.csv", "8"), ("out/order_id.csv", "7")] {
         assert_eq!(column(&space, path, "number"), [left]);
@@ -597,7 +597,7 @@ fn a_hash_of_another_spelling_is_reported() {
     space.write("in/customers.csv", "id,email\n7,Ann@example.com\n");
     space.runi(&["run"]).exits(0);
     space.write("in/customers.csv", "id,email\n");
-    let erase = |subject: &str| space.runi(&["erase", subject, "--yes"]);
+    let erase = |subject: &str| space.runi(&["privacy", "erase", subject, "--yes"]);
     erase("Readable.email=ann@example.com")
         .exits(1)
         .stdout_has(&["exactly as the source had it"])
@@ -640,7 +640,7 @@ fn rows_from_before_a_change_of_the_scenario_are_removed_or_reported() {
     let erase = |file: &str, old: &str, new: &str| {
         let space = table_of(sink);
         space.replace(file, old, new);
-        space.runi(&["erase", ANN, "--yes"])
+        space.runi(&["privacy", "erase", ANN, "--yes"])
     };
     let space = table_of(sink);
     space.replace(
@@ -649,7 +649,7 @@ fn rows_from_before_a_change_of_the_scenario_are_removed_or_reported() {
         "  id  int64  @required\n  email  string  @pii(email) @mask(hash)\n",
     );
     space.runi(&["run"]).exits(0);
-    space.runi(&["erase", ANN, "--yes"]).exits(0);
+    space.runi(&["privacy", "erase", ANN, "--yes"]).exits(0);
     assert_eq!(column(&space, "out/customers", "id"), ["8", "9"]);
     for fields in [
         "  id  int64  @required\n",
@@ -706,7 +706,7 @@ fn a_key_from_before_its_mask_finds_rows_that_have_the_mask() {
             space.runi(&["run"]).exits(0);
         }
         space.write("in/Order.csv", "customer_id,amount\n");
-        space.runi(&["erase", ANN, "--yes"]).exits(0);
+        space.runi(&["privacy", "erase", ANN, "--yes"]).exits(0);
         assert_eq!(column(&space, "out/Order", "amount"), ["30"]);
     }
 }
@@ -726,7 +726,7 @@ fn a_damaged_input_of_a_reader_that_overwrites_does_not_stop_an_erasure() {
         format!("Feature: Copy\n\nScenario: Copy\n  {source}\n  {sink}\n"),
     );
     space.write("out/b.parquet", "damaged");
-    space.runi(&["erase", ANN, "--yes"]).exits(1);
+    space.runi(&["privacy", "erase", ANN, "--yes"]).exits(1);
     assert_eq!(column(&space, "out/a.parquet", "id"), ["8"]);
 }
 
@@ -739,7 +739,7 @@ fn a_partition_of_the_person_is_reported_when_only_the_log_has_it() {
         .runi(&["table", "vacuum", "out/customers", "--keep", "0s", "--yes"])
         .exits(0);
     space
-        .runi(&["erase", ANN, "--yes"])
+        .runi(&["privacy", "erase", ANN, "--yes"])
         .exits(1)
         .stdout_has(&["keeps the name of the person's partition"]);
 }
@@ -752,7 +752,7 @@ fn a_record_that_a_check_of_a_query_has_quarantined_is_removed() {
     ));
     assert_eq!(files_with(&space, ".runi/quarantine", "Pick:then").len(), 1);
     space
-        .runi(&["erase", "Customer.email=zed@example.com", "--yes"])
+        .runi(&["privacy", "erase", "Customer.email=zed@example.com", "--yes"])
         .exits(0);
     assert_eq!(files_with(&space, ".runi/quarantine", "Pick:then"), [""; 0]);
 }
@@ -799,7 +799,7 @@ fn the_end_of_a_chain_adds_no_row_twice() {
     );
     space.runi(&["run"]).exits(0);
     space
-        .runi(&["erase", "Customer.email=bo@example.com", "--yes"])
+        .runi(&["privacy", "erase", "Customer.email=bo@example.com", "--yes"])
         .exits(1);
     space.runi(&["run", "middle", "end"]).exits(0);
     assert_eq!(column(&space, "out/all", "id"), ["2", "7", "8"]);

@@ -25,7 +25,6 @@ fn successful_commands_exit_with_0() {
         &["compile"],
         &["contract", "validate"],
         &["contract", "hash"],
-        &["contract", "catalog"],
         &["runs"],
         &["runs", "--verify"],
         &["lineage"],
@@ -112,7 +111,6 @@ fn commands_outside_of_a_workspace_exit_with_2() {
         &["lineage"],
         &["contract", "validate"],
         &["contract", "hash"],
-        &["contract", "catalog"],
     ] {
         space.runi(args).exits(2).stderr_has(&[
             "there is no `Runi.toml`",
@@ -315,7 +313,6 @@ fn unreadable_files_exit_with_4() {
         &["contract", "validate"],
         &["contract", "hash"],
         &["contract", "hash", "Other"],
-        &["contract", "catalog"],
         &["contract", "export", "--to", "avro", "--out", "-"],
     ] {
         let Some(done) = unprivileged(&space, args) else {

@@ -297,12 +297,12 @@ fn a_repeated_command_adds_the_rows_of_its_killed_run_once() {
         "  @sink(type=delta, path=\"out/table\", mode=append, name=table)\n",
     );
     space
-        .runi(&["run", "--again"])
+        .runi(&["run", "--rerun"])
         .exits(0)
         .stderr_has(&["Completed"])
         .stdout_has(&["nothing new for out/table"]);
     assert_eq!(space.table("out/table").len(), 2);
-    space.runi(&["run", "--again"]).exits(0);
+    space.runi(&["run", "--rerun"]).exits(0);
     assert_eq!(space.table("out/table").len(), 4);
 }
 
@@ -700,10 +700,10 @@ fn a_run_that_is_tried_again_adds_no_rows() {
     space
         .runi(&["run"])
         .exits(0)
-        .stdout_has(&["nothing new for out/table", "--again"]);
+        .stdout_has(&["nothing new for out/table", "--rerun"]);
     assert_eq!(space.table("out/table").len(), 1);
     space
-        .runi(&["run", "--again"])
+        .runi(&["run", "--rerun"])
         .exits(0)
         .stdout_has(&["wrote out/table: 1 row"]);
     assert_eq!(space.table("out/table").len(), 2);
@@ -718,7 +718,7 @@ fn rows_can_be_added_again_to_one_table() {
     );
     space.runi(&["run"]).exits(0);
     space
-        .runi(&["run", "--again=b"])
+        .runi(&["run", "--rerun=b"])
         .exits(0)
         .stdout_has(&["nothing new for out/a", "wrote out/b"]);
     assert_eq!(
@@ -726,9 +726,9 @@ fn rows_can_be_added_again_to_one_table() {
         (1, 2)
     );
     space
-        .runi(&["run", "--again=c"])
+        .runi(&["run", "--rerun=c"])
         .exits(2)
-        .stderr_has(&["`--again=a` or `--again=b`"]);
+        .stderr_has(&["`--rerun=a` or `--rerun=b`"]);
 }
 
 #[test]

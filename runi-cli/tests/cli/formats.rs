@@ -365,24 +365,6 @@ fn the_hash_ignores_layout_and_comments() {
 }
 
 #[test]
-fn the_catalog_for_people_and_for_machines() {
-    let space = Space::orders();
-    test_support::assert_snapshot!(
-        "catalog",
-        space.runi(&["contract", "catalog"]).exits(0).stdout
-    );
-    let entries = space
-        .runi(&["contract", "catalog", "--format", "json"])
-        .exits(0)
-        .array();
-    assert_eq!(entries.len(), 3);
-    for entry in entries {
-        assert_eq!(entry["path"], "contracts/orders.contract");
-        assert_eq!(entry["used_by"], serde_json::json!(["clean-orders"]));
-    }
-}
-
-#[test]
 fn completions_name_the_binary_and_its_commands() {
     let space = Space::empty();
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {

@@ -33,36 +33,25 @@ fn helps() -> Vec<(Vec<String>, String)> {
 }
 
 /// The commands that need a cluster, or start one.
-const OF_CLUSTERS: &[&str] = &[
+const CLUSTER_COMMANDS: &[&str] = &[
     "up",
-    "agent",
     "plan",
     "apply",
-    "rollback",
-    "ps",
-    "catalog",
-    "trigger",
-    "cancel",
-    "logs",
-    "why",
-    "secret",
-    "auth",
-    "audit",
     "cluster",
     "login",
     "dashboard",
-    "gitops",
-    "approve",
-    "config",
-    "evidence",
-    "pause",
-    "resume",
-    "cost",
+    "runs ps",
+    "runs trigger",
+    "runs cancel",
+    "runs logs",
+    "runs why",
+    "runs pause",
+    "runs resume",
 ];
 
-pub fn needs_cluster(example: &str) -> bool {
-    let command = example.split_whitespace().nth(1).unwrap_or_default();
-    OF_CLUSTERS.contains(&command) && !example.starts_with("runi dashboard --out")
+fn needs_cluster(example: &str) -> bool {
+    let is_used = |command| format!("{example} ").starts_with(&format!("runi {command} "));
+    CLUSTER_COMMANDS.iter().any(is_used) && !example.starts_with("runi dashboard --out")
         || example.contains("--cluster")
 }
 
@@ -71,7 +60,7 @@ pub fn cluster_examples() -> Vec<String> {
     let is_wanted = |example: &String| {
         let starts = [
             "runi up",
-            "runi agent",
+            "runi cluster agent",
             "runi dashboard",
             "runi cluster restore",
             "runi cluster join",
@@ -287,11 +276,11 @@ fn every_example_runs() {
             );
         };
         let needs_key = [
-            "runi sign",
+            "runi artifact sign",
             "runi publish",
-            "runi keys rotate",
-            "runi keys revoke",
-            "runi verify",
+            "runi artifact keys rotate",
+            "runi artifact keys revoke",
+            "runi artifact verify",
         ]
         .iter()
         .any(|start| example.starts_with(start));
@@ -301,18 +290,18 @@ fn every_example_runs() {
                 "name = \"my-workspace\"",
                 "name = \"orders\"\nversion = \"1.0.0\"",
             );
-            runi(&["keys", "generate", "release"]);
+            runi(&["artifact", "keys", "generate", "release"]);
             space.commit("a key");
-            runi(&["sign"]);
+            runi(&["artifact", "sign"]);
         }
-        if example.starts_with("runi inspect")
-            || example.starts_with("runi verify")
-            || example.starts_with("runi secure")
-            || example.starts_with("runi sbom")
+        if example.starts_with("runi artifact inspect")
+            || example.starts_with("runi artifact verify")
+            || example.starts_with("runi artifact secure")
+            || example.starts_with("runi artifact sbom")
         {
             runi(&["build"]);
         }
-        if example == "runi verify out/orders.parquet" {
+        if example == "runi artifact verify out/orders.parquet" {
             // The uncommitted change excludes too many rows.
             git(
                 space.root(),
@@ -323,7 +312,7 @@ fn every_example_runs() {
         if example.contains(" registry") {
             runi(&["publish", "--to", "registry"]);
         }
-        if example.starts_with("runi sign --against") {
+        if example.starts_with("runi artifact sign --against") {
             space.replace("Runi.toml", "version = \"1.0.0\"", "version = \"1.0.1\"");
         }
         if example.starts_with("runi show") && example.contains("--output") {

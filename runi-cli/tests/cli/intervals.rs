@@ -72,11 +72,11 @@ fn days_are_filled_in_and_corrected() {
     space.write("in/2026-01-02.csv", "id,day,amount\n2,2026-01-02,25\n");
     run(
         &space,
-        &["--start", "2026-01-02", "--end", "2026-01-02", "--again"],
+        &["--start", "2026-01-02", "--end", "2026-01-02", "--rerun"],
     );
     run(
         &space,
-        &["--start", "2026-01-01", "--end", "2026-01-01", "--again"],
+        &["--start", "2026-01-01", "--end", "2026-01-01", "--rerun"],
     );
     assert_eq!(
         space.text("out/total.csv"),
@@ -141,7 +141,7 @@ fn a_corrected_day_makes_later_results_outdated() {
             "2026-01-01",
             "--end",
             "2026-01-01",
-            "--again",
+            "--rerun",
         ],
     );
     let shown = run(&space, &days);
@@ -160,11 +160,11 @@ fn a_day_can_be_added_again_after_its_rows_are_gone() {
     let day = ["load-sales", "--start", "2026-01-01", "--end", "2026-01-01"];
     run(&space, &day);
     std::fs::remove_dir_all(space.path("out/sales")).unwrap();
-    run(&space, &[&day[..], &["--again"]].concat());
+    run(&space, &[&day[..], &["--rerun"]].concat());
     assert_eq!(space.table("out/sales").len(), 1);
-    run(&space, &[&day[..], &["--again"]].concat());
+    run(&space, &[&day[..], &["--rerun"]].concat());
     assert_eq!(space.table("out/sales").len(), 1);
-    run(&space, &[&day[..], &["--again=sale"]].concat());
+    run(&space, &[&day[..], &["--rerun=sale"]].concat());
     assert_eq!(space.table("out/sales").len(), 1);
 }
 
@@ -177,7 +177,7 @@ fn a_failed_attempt_makes_a_day_missing_again() {
     std::fs::remove_file(space.path("in/2026-01-01.csv")).unwrap();
     assert_eq!(
         space
-            .runi(&[&["run"], &day[..], &["--again"]].concat())
+            .runi(&[&["run"], &day[..], &["--rerun"]].concat())
             .code,
         Some(4)
     );
@@ -270,7 +270,7 @@ fn a_day_is_missing_while_it_runs_again_and_for_a_new_output() {
     let runs = || space.runi(&day).exits(0).runs().len();
     assert_eq!((runs(), runs()), (1, 0));
     std::fs::rename(space.path("in/2026-01-01.csv"), space.path("away")).unwrap();
-    space.runi(&[&day[..], &["--again"]].concat()).exits(4);
+    space.runi(&[&day[..], &["--rerun"]].concat()).exits(4);
     std::fs::rename(space.path("away"), space.path("in/2026-01-01.csv")).unwrap();
     std::fs::remove_dir_all(space.path(".runi")).unwrap();
     assert_eq!((runs(), runs()), (1, 0));
@@ -342,7 +342,7 @@ fn a_day_that_runs_again_offers_its_readers() {
             "2026-01-01",
             "--end",
             "2026-01-01",
-            "--again",
+            "--rerun",
         ],
     );
     let command = shown

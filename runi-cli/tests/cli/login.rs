@@ -113,6 +113,7 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     let root = space.root();
     let cluster = Cluster::at("127.0.0.1:0", root);
     let trust = [
+        "cluster",
         "auth",
         "trust",
         &provider.address,
@@ -212,6 +213,7 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     cluster.text(
         root,
         &[
+            "cluster",
             "auth",
             "add",
             "acme/admin",
@@ -225,7 +227,17 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     // And the other way round: nobody becomes an administrator because an account gets the same name later.
     let out = space.path("other.json");
     let refused = cluster
-        .command(root, &["auth", "add", "acme/pipelines", "--admin", "--out"])
+        .command(
+            root,
+            &[
+                "cluster",
+                "auth",
+                "add",
+                "acme/pipelines",
+                "--admin",
+                "--out",
+            ],
+        )
         .arg(&out)
         .output()
         .unwrap();
@@ -235,18 +247,24 @@ fn only_what_a_trusted_provider_confirms_is_accepted() {
     );
     // The provider would confirm it again, so the account stays blocked.
     let old = provider.token(|_| {});
-    cluster.text(root, &["auth", "remove", "acme/pipelines"]);
+    cluster.text(root, &["cluster", "auth", "remove", "acme/pipelines"]);
     let (code, text) = log_in(&old);
     assert!(code == 1 && text.contains("has blocked"), "{text}");
-    cluster.text(root, &["auth", "remove", "acme/pipelines", "--forget"]);
+    cluster.text(
+        root,
+        &["cluster", "auth", "remove", "acme/pipelines", "--forget"],
+    );
     assert_eq!(log_in(&old).0, 0);
     // Removing the provider removes only its own accounts.
     assert_eq!(
         log_in(&set("repository", "acme/accounts/acme/admin".into())).0,
         0
     );
-    cluster.text(root, &["auth", "trust", "--undo", &provider.address]);
-    let left = cluster.text(root, &["auth", "list"]);
+    cluster.text(
+        root,
+        &["cluster", "auth", "trust", "--undo", &provider.address],
+    );
+    let left = cluster.text(root, &["cluster", "auth", "list"]);
     assert!(
         left.contains("acme/admin") && !left.contains("accounts/"),
         "{left}"
@@ -260,6 +278,7 @@ fn a_job_logs_in_by_itself_and_again() {
     let cluster = Cluster::at("127.0.0.1:0", root);
     // The herd says that members of `support-desk` may read.
     let trust = [
+        "cluster",
         "auth",
         "trust",
         &provider.address,
@@ -293,7 +312,7 @@ fn a_job_logs_in_by_itself_and_again() {
         code == 0 && text.contains("in the groups support-desk"),
         "{text}"
     );
-    let listed = run(false, &["ps"]).1;
+    let listed = run(false, &["runs", "ps"]).1;
     assert!(listed.contains("notional-by-symbol"), "{listed}");
 
     let expire = || {
@@ -303,13 +322,13 @@ fn a_job_logs_in_by_itself_and_again() {
         std::fs::write(&credentials, known.to_string()).unwrap();
     };
     expire();
-    let (code, text) = run(false, &["ps"]);
+    let (code, text) = run(false, &["runs", "ps"]);
     assert!(
         code == 4 && text.contains("`runi login` gets new credentials"),
         "{text}"
     );
-    assert_eq!(run(true, &["ps"]).0, 0);
-    assert_eq!(run(false, &["ps"]).0, 0, "the new token is stored");
+    assert_eq!(run(true, &["runs", "ps"]).0, 0);
+    assert_eq!(run(false, &["runs", "ps"]).0, 0, "the new token is stored");
 
     let known: Value = serde_json::from_slice(&std::fs::read(&credentials).unwrap()).unwrap();
     let payload = known["token"].as_str().unwrap().split('.').nth(1).unwrap();
@@ -321,15 +340,19 @@ fn a_job_logs_in_by_itself_and_again() {
     assert_eq!(said["sub"], "account:acme/pipelines");
     // Whoever follows a log goes on with a new token.
     cluster.text(root, &["cluster", "drain", "one"]);
-    cluster.text(root, &["trigger", "notional-by-symbol"]);
+    cluster.text(root, &["runs", "trigger", "notional-by-symbol"]);
     std::thread::scope(|scope| {
-        let followed = scope.spawn(|| run(true, &["logs", "notional-by-symbol", "--follow"]));
+        let followed =
+            scope.spawn(|| run(true, &["runs", "logs", "notional-by-symbol", "--follow"]));
         assert!(
             cluster
-                .text(root, &["auth", "tokens"])
+                .text(root, &["cluster", "auth", "tokens"])
                 .contains(said["jti"].as_str().unwrap())
         );
-        cluster.text(root, &["auth", "revoke", said["jti"].as_str().unwrap()]);
+        cluster.text(
+            root,
+            &["cluster", "auth", "revoke", said["jti"].as_str().unwrap()],
+        );
         cluster.text(root, &["cluster", "drain", "one", "--undo"]);
         let (code, text) = followed.join().unwrap();
         assert!(
@@ -342,6 +365,7 @@ fn a_job_logs_in_by_itself_and_again() {
         run(
             true,
             &[
+                "cluster",
                 "auth",
                 "token",
                 "--for",
@@ -355,7 +379,7 @@ fn a_job_logs_in_by_itself_and_again() {
     );
     let with_narrow = || {
         cluster
-            .command(root, &["ps"])
+            .command(root, &["runs", "ps"])
             .env("RUNI_CLUSTER", &narrow)
             .output()
             .unwrap()
@@ -364,8 +388,11 @@ fn a_job_logs_in_by_itself_and_again() {
     };
     assert_eq!(with_narrow(), Some(0));
 
-    cluster.text(root, &["auth", "trust", "--undo", &provider.address]);
-    assert_eq!(run(true, &["ps"]).0, 4);
+    cluster.text(
+        root,
+        &["cluster", "auth", "trust", "--undo", &provider.address],
+    );
+    assert_eq!(run(true, &["runs", "ps"]).0, 4);
     assert_eq!(with_narrow(), Some(4));
 }
 

@@ -78,7 +78,7 @@ fn contracts_and_steps_of_a_package_are_usable() {
     );
     // The contract's rule sets the longer name aside.
     assert_eq!(user.text("out/people.csv"), "id,name\n1,Ada\n");
-    let sbom = user.runi(&["sbom", "export"]).exits(0).json();
+    let sbom = user.runi(&["artifact", "sbom", "export"]).exits(0).json();
     let package = sbom["components"]
         .as_array()
         .unwrap()
@@ -262,7 +262,7 @@ fn an_artifact_is_a_package_too() {
         .stderr_has(&["is not verified", "Added"]);
     user.runi(&["run"]).exits(0);
     assert!(user.text("Runi.lock").contains("revision = \"sha256:"));
-    user.runi(&["secure"])
+    user.runi(&["artifact", "secure"])
         .exits(0)
         .stderr_has(&["W1208", "runi update base"]);
 }

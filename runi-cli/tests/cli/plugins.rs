@@ -152,7 +152,7 @@ fn an_erasure_says_that_it_does_not_reach_a_connector() {
     space.runi(&["run"]).exits(0);
     space.write("data/rows.csv", "id,name\n");
     let output = space
-        .command(&["erase", "Row.name=Ada", "--yes"])
+        .command(&["privacy", "erase", "Row.name=Ada", "--yes"])
         .output()
         .unwrap();
     let all = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();

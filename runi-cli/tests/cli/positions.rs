@@ -113,7 +113,7 @@ fn a_new_table_would_lack_rows_but_a_new_quarantine_does_not() {
     space
         .runi(&["run"])
         .exits(1)
-        .stderr_has(&["`two`", "its table is new", "--again"]);
+        .stderr_has(&["`two`", "its table is new", "--rerun"]);
 }
 
 #[test]
@@ -324,7 +324,7 @@ fn a_total_counts_the_same_inputs_once() {
                 total(3, &[]),
                 total(3, &[]),
                 total(4, &[]),
-                total(4, &["--again"])
+                total(4, &["--rerun"])
             ],
             [3.0, 3.0, 3.0, 7.0, 11.0],
             "{kind}"
@@ -340,10 +340,10 @@ fn no_change_of_a_scenario_or_a_command_adds_rows_twice() {
         run(&space);
     }
     space
-        .runi(&["run", "--again"])
+        .runi(&["run", "--rerun"])
         .exits(1)
         .stderr_has(&["would get its rows a second time"]);
-    space.runi(&["run", "--again=one"]).exits(0);
+    space.runi(&["run", "--rerun=one"]).exits(0);
     space.replace("features/orders.dsl", "name=two", "name=second");
     arrive(&space, 2);
     run(&space);

@@ -1,4 +1,4 @@
-//! What `runi publish` sends, and what `runi sign` adds for it.
+//! What `runi publish` sends, and what `runi artifact sign` adds for it.
 
 use crate::artifact_policies::bump;
 use crate::artifacts::{User, text, workspace};
@@ -20,7 +20,7 @@ pub fn dry_runs_tell_the_truth(user: &User, space: &Space, registry: &str) {
     assert_eq!(again["missing"], serde_json::json!([]));
     space.replace("features/orders.dsl", "Feature:", "# new\nFeature:");
     space.commit("the same version");
-    user.runi(space, &["sign"]).exits(0);
+    user.runi(space, &["artifact", "sign"]).exits(0);
     publish(&["--dry-run"]).exits(1).stderr_has(&["E1105"]);
 }
 
@@ -28,7 +28,7 @@ pub fn dry_runs_tell_the_truth(user: &User, space: &Space, registry: &str) {
 fn a_dry_run_says_what_a_directory_would_get() {
     let user = User::new();
     let (space, registry) = (workspace(&user), Space::empty());
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     dry_runs_tell_the_truth(&user, &space, text(registry.root()));
 }
 
@@ -41,10 +41,10 @@ fn the_checks_and_the_changes_are_signed_unasked() {
         space.text("Runi.toml") + "\n[publish]\nregistry = \"registry\"\n",
     );
     space.commit("a registry");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(&space, &["publish"]).exits(0);
     bump(&space, "1.0.0", "1.0.1");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(&space, &["publish"]).exits(0);
     space.write(
         "policy.toml",
@@ -52,7 +52,13 @@ fn the_checks_and_the_changes_are_signed_unasked() {
     );
     user.runi(
         &space,
-        &["verify", "registry/orders", "--policy", "policy.toml"],
+        &[
+            "artifact",
+            "verify",
+            "registry/orders",
+            "--policy",
+            "policy.toml",
+        ],
     )
     .exits(0)
     .stdout_has(&["no change since 1.0.0"]);
@@ -78,7 +84,7 @@ fn the_checks_and_the_changes_are_signed_unasked() {
 fn a_full_disk_has_a_code_and_publishes_nothing() {
     let user = User::new();
     let (space, registry) = (workspace(&user), Space::empty());
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     let args = ["publish", "--to", text(registry.root())];
     // A limit for the size of files makes a write fail as a full disk does, and needs no mount.
     let mut shell = std::process::Command::new("sh");

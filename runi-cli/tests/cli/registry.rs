@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 /// A registry, and a workspace whose artifact is signed.
 fn signed(user: &User) -> (Registry, Space, String) {
     let (registry, space) = (Registry::start(), workspace(user));
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     let address = format!("oci://{}/acme", registry.address);
     (registry, space, address)
 }
@@ -43,8 +43,11 @@ fn an_artifact_travels_through_a_registry_that_sometimes_fails() {
     registry.fail(|number, request| {
         (number % 5 == 4 && request.contains("/blobs/")).then_some(Answer::Half)
     });
-    user.runi(&production, &["pull", &format!("{address}/orders")])
-        .exits(0);
+    user.runi(
+        &production,
+        &["artifact", "pull", &format!("{address}/orders")],
+    )
+    .exits(0);
     user.runi(
         &production,
         &["run", "--artifact", "orders", "--policy", "trusted.toml"],
@@ -54,7 +57,7 @@ fn an_artifact_travels_through_a_registry_that_sometimes_fails() {
     let direct = format!("{address}/orders:1.0.0");
     user.runi(
         &production,
-        &["verify", &direct, "--policy", "trusted.toml"],
+        &["artifact", "verify", &direct, "--policy", "trusted.toml"],
     )
     .exits(0)
     .stdout_has(&["ok      tests"]);
@@ -121,9 +124,12 @@ fn endless_answers_are_refused() {
         .unwrap()
         .content
         .insert("orders/manifests/1.0.0".to_owned(), vec![b' '; 5 << 20]);
-    user.runi(&space, &["verify", &format!("{address}/orders:1.0.0")])
-        .exits(4)
-        .stderr_has(&["E1107", "more than 4194304 bytes"]);
+    user.runi(
+        &space,
+        &["artifact", "verify", &format!("{address}/orders:1.0.0")],
+    )
+    .exits(4)
+    .stderr_has(&["E1107", "more than 4194304 bytes"]);
 }
 
 #[test]
@@ -138,12 +144,14 @@ fn a_registry_on_the_network_can_be_searched() {
         .exits(0)
         .stderr_has(&["Published", "will not find"]);
     // New signatures travel, too.
-    user.runi(&space, &["sign", &format!("{address}/orders")])
+    user.runi(&space, &["artifact", "sign", &format!("{address}/orders")])
         .exits(0);
     let search = |text: &str| {
         user.runi(
             &space,
-            &["search", text, "--in", &address, "--format", "json"],
+            &[
+                "artifact", "search", text, "--in", &address, "--format", "json",
+            ],
         )
         .exits(0)
         .array()
@@ -176,7 +184,13 @@ fn a_registry_cannot_send_something_else() {
     let pull = |reference: &str| {
         user.runi(
             &target,
-            &["pull", &format!("{address}/{reference}"), "--out", "copy"],
+            &[
+                "artifact",
+                "pull",
+                &format!("{address}/{reference}"),
+                "--out",
+                "copy",
+            ],
         )
     };
     pull("orders:3.0.0").exits(4).stderr_has(&["E1102"]);
@@ -213,7 +227,7 @@ fn a_registry_cannot_send_something_else() {
 fn only_this_machine_gets_a_password_in_clear_text() {
     let user = User::new();
     let (proxy, space) = (Registry::start(), Space::empty());
-    let args = ["pull", "oci://127.evil.example/acme/orders"];
+    let args = ["artifact", "pull", "oci://127.evil.example/acme/orders"];
     let mut command = user.command(&space, &args);
     command.envs([
         ("RUNI_REGISTRY", "127.evil.example"),
@@ -275,9 +289,12 @@ fn faults_of_a_registry_are_not_ignored() {
         .unwrap()
         .content
         .insert(tag.to_owned(), manifest.to_string().into_bytes());
-    user.runi(&space, &["verify", &format!("{address}/orders")])
-        .exits(1)
-        .stderr_has(&["E1101", "the limit is"]);
+    user.runi(
+        &space,
+        &["artifact", "verify", &format!("{address}/orders")],
+    )
+    .exits(1)
+    .stderr_has(&["E1101", "the limit is"]);
     assert_eq!(registry.count("GET /v2/acme/orders/blobs"), 0);
 }
 
@@ -288,11 +305,14 @@ fn all_pages_of_tags_and_signatures_are_read() {
     registry.state.lock().unwrap().has_referrers = true;
     user.runi(&space, &["publish", "--to", &address]).exits(0);
     bump(&space, "1.0.0", "1.0.1");
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(&space, &["publish", "--to", &address]).exits(0);
-    user.runi(&space, &["verify", &format!("{address}/orders")])
-        .exits(0)
-        .stderr_has(&["orders 1.0.1"]);
+    user.runi(
+        &space,
+        &["artifact", "verify", &format!("{address}/orders")],
+    )
+    .exits(0)
+    .stderr_has(&["orders 1.0.1"]);
     // A registry with the interface for signatures needs no tag for them.
     assert!(
         registry
@@ -333,8 +353,11 @@ fn a_killed_push_shows_nothing_and_continues() {
     user.runi(&space, &["publish", "--to", &address])
         .exits(0)
         .stderr_has(&["Published"]);
-    user.runi(&space, &["verify", &format!("{address}/orders")])
-        .exits(0);
+    user.runi(
+        &space,
+        &["artifact", "verify", &format!("{address}/orders")],
+    )
+    .exits(0);
 }
 
 #[test]
@@ -352,7 +375,7 @@ fn a_dry_run_says_what_a_registry_would_get() {
     );
     bump(&space, "1.0.0", "1.0.1");
     registry.works();
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     assert_eq!(registry.count(""), 0);
 }
 

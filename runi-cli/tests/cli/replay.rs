@@ -141,10 +141,10 @@ fn no_other_key_than_that_of_the_cluster_masks_or_finds_rows() {
     space.move_to_cluster("load");
     space.replace("contracts/order.contract", "max=100", "max=1000");
     for command in [
-        ["replay", "load", "--unchanged"],
-        ["erase", "Order.email=a@x.org", "--yes"],
+        &["replay", "load", "--unchanged"][..],
+        &["privacy", "erase", "Order.email=a@x.org", "--yes"],
     ] {
-        let output = space.command(&command).output().unwrap();
+        let output = space.command(command).output().unwrap();
         let text = format!(
             "{}{}",
             String::from_utf8_lossy(&output.stdout),
@@ -257,7 +257,7 @@ fn a_day_stays_done_and_keeps_its_quarantine() {
     space
         .runi(&["replay", "load", "--unchanged"])
         .exits(1)
-        .stderr_has(&["would get them twice", "--again"]);
+        .stderr_has(&["would get them twice", "--rerun"]);
 }
 
 #[test]

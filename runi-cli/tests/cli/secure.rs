@@ -1,4 +1,4 @@
-//! `runi secure`: vulnerabilities, secrets, licences, packages and keys.
+//! `runi artifact secure`: vulnerabilities, secrets, licences, packages and keys.
 
 use crate::artifacts::{User, workspace};
 use crate::support::{CommandResult, Space};
@@ -37,7 +37,18 @@ fn known_vulnerabilities_fail_until_somebody_has_judged_them() {
     let secure = |args: &[&str]| {
         user.runi(
             &space,
-            &[&["secure", "--db", "advisories", "--format", "json"], args].concat(),
+            &[
+                &[
+                    "artifact",
+                    "secure",
+                    "--db",
+                    "advisories",
+                    "--format",
+                    "json",
+                ],
+                args,
+            ]
+            .concat(),
         )
     };
     space.write("advisories/crates.io/one.json", advisory(&today(), "1.0.0"));
@@ -57,7 +68,14 @@ fn known_vulnerabilities_fail_until_somebody_has_judged_them() {
     let sarif = user
         .runi(
             &space,
-            &["secure", "--db", "advisories", "--format", "sarif"],
+            &[
+                "artifact",
+                "secure",
+                "--db",
+                "advisories",
+                "--format",
+                "sarif",
+            ],
         )
         .exits(1)
         .json();
@@ -92,7 +110,7 @@ fn secrets_licences_packages_and_keys_are_reported() {
     let secure = |code: i32| {
         codes(
             &user
-                .runi(&space, &["secure", "--format", "json"])
+                .runi(&space, &["artifact", "secure", "--format", "json"])
                 .exits(code),
         )
     };
@@ -120,18 +138,17 @@ fn secrets_licences_packages_and_keys_are_reported() {
             && found.contains(&"W1206".to_owned()),
         "{found:?}"
     );
-    let human = user.runi(&space, &["secure"]).exits(1).stderr_has(&[
-        "features/orders.dsl:1",
-        "AWS",
-        "****",
-    ]);
+    let human = user
+        .runi(&space, &["artifact", "secure"])
+        .exits(1)
+        .stderr_has(&["features/orders.dsl:1", "AWS", "****"]);
     assert!(
         !human.stderr.contains(&secret) && !human.stdout.contains(&secret),
         "{}",
         human.stderr
     );
     let sarif: Value = user
-        .runi(&space, &["secure", "--format", "sarif"])
+        .runi(&space, &["artifact", "secure", "--format", "sarif"])
         .exits(1)
         .json();
     assert_eq!(sarif["version"], "2.1.0");
@@ -154,7 +171,7 @@ fn outputs_that_tell_something_about_people_are_reported() {
          @step(name=Ours)\n    @do keep where email like '%@example.com'\n    @do drop email\n  \
          @sink(type=json, path=\"out/people.jsonl\", contract=Out)\n",
     );
-    user.runi(&space, &["secure"])
+    user.runi(&space, &["artifact", "secure"])
         .exits(0)
         .stderr_has(&["W0501", "features/people.dsl"]);
 }
@@ -176,6 +193,7 @@ fn assigned_secrets_and_unknown_licences_are_found_without_a_workspace() {
     let secure = |format: &str| {
         elsewhere
             .runi(&[
+                "artifact",
                 "secure",
                 artifact.to_str().unwrap(),
                 "--policy",

@@ -94,7 +94,7 @@ fn another_column_or_name_does_not_add_rows_again() {
         space
             .runi(&["run", "load"])
             .exits(1)
-            .stderr_has(&["was read in another way by earlier runs", "--again"]);
+            .stderr_has(&["was read in another way by earlier runs", "--rerun"]);
         space.replace("features/orders.dsl", to, from);
     }
     assert_eq!(load(&space, FIRST), "1,10\n2,20\n");
@@ -109,7 +109,7 @@ fn late_rows_are_found_by_looking_back() {
     assert_eq!(load(&space, FIRST), "1,10\n2,20\n");
     let late = "1,2026-01-01T10:00:00,99\n2,2026-01-02T10:00:00,25\n3,2026-01-01T12:00:00,30\n4,2026-01-01T09:00:00,40\n";
     assert_eq!(load(&space, late), "1,10\n2,25\n3,30\n");
-    space.runi(&["run", "load", "--again"]).exits(0);
+    space.runi(&["run", "load", "--rerun"]).exits(0);
     space.runi(&["run", "list"]).exits(0);
     assert_eq!(
         space.text("out/list.csv"),
@@ -169,7 +169,7 @@ fn new_versions_of_a_table_are_read() {
     std::fs::remove_dir_all(space.path("in/table")).unwrap();
     for id in 4..10 {
         space.write("in/day.csv", format!("id,at,amount\n{id},,{id}0\n"));
-        space.runi(&["run", "fill", "--again"]).exits(0);
+        space.runi(&["run", "fill", "--rerun"]).exits(0);
     }
     space
         .runi(&["run", "load"])
@@ -336,7 +336,7 @@ fn an_earlier_day_that_is_merged_after_a_later_one_says_how_to_correct_it() {
     };
     assert!(!run("2026-01-02", &[]).stderr.contains("warning:"));
     run("2026-01-01", &[])
-        .stderr_has(&["`runi run load --start 2026-01-02 --end 2026-01-02 --again`"]);
-    run("2026-01-02", &["--again"]);
+        .stderr_has(&["`runi run load --start 2026-01-02 --end 2026-01-02 --rerun`"]);
+    run("2026-01-02", &["--rerun"]);
     assert_eq!(space.text("out/list.csv"), "id,amount\n1,20\n");
 }

@@ -56,7 +56,7 @@ fn runi(space: &Space, args: &[&str]) -> CommandResult {
 
 #[track_caller]
 fn total(space: &Space) -> String {
-    runi(space, &["run", "total", "--again"]);
+    runi(space, &["run", "total", "--rerun"]);
     space.text("out/total.csv")
 }
 
@@ -107,7 +107,7 @@ fn small_files_are_combined_and_a_day_can_still_be_corrected() {
             "2026-01-02",
             "--end",
             "2026-01-02",
-            "--again",
+            "--rerun",
         ],
     );
     assert_eq!(total(&space), TOTAL.replace("21", "25"));
@@ -122,7 +122,7 @@ fn small_files_are_combined_and_a_day_can_still_be_corrected() {
             "2026-01-03",
             "--end",
             "2026-01-03",
-            "--again",
+            "--rerun",
         ],
     );
     assert_eq!(total(&space), TOTAL.replace("21", "25").replace("31", "35"));
@@ -145,7 +145,7 @@ fn an_earlier_version_is_restored_and_the_undone_days_can_be_loaded_again() {
     for day in ["2026-01-03", "2026-01-04"] {
         runi(
             &space,
-            &["run", "load-sales", "--start", day, "--end", day, "--again"],
+            &["run", "load-sales", "--start", day, "--end", day, "--rerun"],
         );
     }
     assert_eq!(total(&space), TOTAL);
@@ -159,7 +159,7 @@ fn an_earlier_version_is_restored_and_the_undone_days_can_be_loaded_again() {
             "2026-01-01",
             "--end",
             "2026-01-01",
-            "--again",
+            "--rerun",
         ],
     );
     assert_eq!(total(&space), TOTAL);
@@ -280,7 +280,7 @@ fn a_run_that_another_program_has_undone_is_not_taken_for_done() {
         "{}",
         refused.stderr
     );
-    runi(&space, &[&day[..], &["--again=sale"]].concat());
+    runi(&space, &[&day[..], &["--rerun=sale"]].concat());
     assert_eq!(total(&space), TOTAL);
 }
 
@@ -443,7 +443,7 @@ fn files_that_cannot_have_the_wanted_rows_are_not_read() {
         }
     }
     assert_eq!(damaged, 3);
-    runi(&space, &["run", "day", "--again"]);
+    runi(&space, &["run", "day", "--rerun"]);
     assert_eq!(space.text("out/day.csv"), expected);
-    assert_eq!(space.runi(&["run", "total", "--again"]).code, Some(1));
+    assert_eq!(space.runi(&["run", "total", "--rerun"]).code, Some(1));
 }

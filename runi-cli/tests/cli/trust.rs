@@ -207,8 +207,7 @@ fn a_failed_write_to_stdout_is_an_error() {
     let space = Space::orders();
     space.runi(&["run"]).exits(0);
     for args in [
-        &["contract", "catalog"][..],
-        &["contract", "hash"],
+        &["contract", "hash"][..],
         &["runs", "--format", "json"],
         &["check", "--format", "json"],
         &["check", "--format", "sarif"],

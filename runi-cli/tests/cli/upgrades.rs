@@ -37,7 +37,7 @@ fn the_files_of_earlier_versions_are_understood() {
         let runi = |args: &[&str]| {
             CommandResult::new(space.command(args).envs(KEYS).output().unwrap(), args).exits(0)
         };
-        runi(&["verify", "artifact.tar"]);
+        runi(&["artifact", "verify", "artifact.tar"]);
 
         space.write(
             "in/2026-01-06.csv",
@@ -59,7 +59,7 @@ fn the_files_of_earlier_versions_are_understood() {
                 "Ada has the same {masked} in both versions"
             );
         }
-        runi(&["decrypt", "tables/new", "--contract", "Visit"]).stdout_has(&["Grace"]);
+        runi(&["privacy", "decrypt", "tables/new", "--contract", "Visit"]).stdout_has(&["Grace"]);
         runi(&["runs", "--verify"]);
         assert_eq!(space.records().len(), 8);
     }

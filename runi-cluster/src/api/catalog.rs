@@ -69,7 +69,7 @@ impl ClusterService {
                 if self.can(&caller, Permission::ReadCatalog, own)? {
                     let (reason, next) = (
                         error.message(),
-                        "`runi catalog --herd HERD` lists a herd of another workspace",
+                        "`runi cluster catalog --herd HERD` lists a herd of another workspace",
                     );
                     return Err(Status::internal(format!(
                         "the leader cannot build the catalog of `{workspace}` in `{environment}`: {reason}; {next}"

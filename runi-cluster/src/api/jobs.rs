@@ -67,7 +67,7 @@ impl ClusterService {
             Some(api::Replay { scenario, .. }) => {
                 let missing = || {
                     Status::not_found(format!(
-                        "`{workspace}` has no scenario `{scenario}`; `runi ps` lists your scenarios"
+                        "`{workspace}` has no scenario `{scenario}`; `runi runs ps` lists your scenarios"
                     ))
                 };
                 (

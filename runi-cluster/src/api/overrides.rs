@@ -162,7 +162,7 @@ impl ClusterService {
         });
         let deployed = deployed.ok_or_else(|| {
             Status::not_found(format!(
-                "there is no scenario `{}`; `runi ps` lists them",
+                "there is no scenario `{}`; `runi runs ps` lists them",
                 new.scenario
             ))
         })?;
@@ -204,7 +204,7 @@ impl ClusterService {
             .herds_of(&new, &overrides, &deployment, &caller)
             .await?;
         if herds.is_empty() {
-            let next = "`runi config unset` brings back the value of `Runi.toml`";
+            let next = "`runi cluster config unset` brings back the value of `Runi.toml`";
             return Err(Status::failed_precondition(format!(
                 "this value of `{}` changes no scenario; {next}",
                 new.name
@@ -328,7 +328,7 @@ impl ClusterService {
             .position(|one| is_shown && one.key() == name);
         let removed = overrides.remove(at.ok_or_else(|| {
             Status::not_found(format!(
-                "`{name}` has no override; `runi config list` shows all"
+                "`{name}` has no override; `runi cluster config list` shows all"
             ))
         })?);
         for herd in &removed.herds {

@@ -26,7 +26,7 @@ const DIGITS: usize = 12;
 
 fn missing(workspace: &str, environment: &str) -> Status {
     Status::not_found(format!(
-        "the cluster follows no branch for `{workspace}` in `{environment}`; `runi gitops list` shows all"
+        "the cluster follows no branch for `{workspace}` in `{environment}`; `runi cluster gitops list` shows all"
     ))
 }
 
@@ -113,7 +113,7 @@ impl ClusterService {
             secret,
             ..
         } = repository;
-        let next = "`runi auth add gitops --out gitops.json` creates one for `--as gitops`";
+        let next = "`runi cluster auth add gitops --out gitops.json` creates one for `--as gitops`";
         match json::<Account>(&self.0.barn, &format!("{ACCOUNTS}{name}"))? {
             None => {
                 return Err(Status::not_found(format!(
@@ -132,7 +132,7 @@ impl ClusterService {
         let (herd, name) = secret.split_once('/').unwrap_or_default();
         if !secret.is_empty() && self.0.barn.get(&secret_key(herd, name))?.is_none() {
             return Err(Status::not_found(
-                "the cluster has no secret with this name; `runi secret set HERD/NAME` stores one",
+                "the cluster has no secret with this name; `runi cluster secret set HERD/NAME` stores one",
             ));
         }
         Ok(())
@@ -202,7 +202,7 @@ impl ClusterService {
                 Ok(Response::new(known))
             }
             Some((known, _)) => Err(Status::already_exists(format!(
-                "the cluster follows {}; use `runi gitops remove` first",
+                "the cluster follows {}; use `runi cluster gitops remove` first",
                 described(&known)
             ))),
             None => Err(Status::aborted(

@@ -494,8 +494,9 @@ impl ClusterService {
                 .await?;
             if run.following.is_some() {
                 let name = &run.scenario;
-                let next =
-                    format!("`runi pause {name}` stops it, and `runi trigger {name}` restarts it");
+                let next = format!(
+                    "`runi runs pause {name}` stops it, and `runi runs trigger {name}` restarts it"
+                );
                 return Err(Status::failed_precondition(format!(
                     "`{name}` is a stream, which the cluster would start again; {next}"
                 )));

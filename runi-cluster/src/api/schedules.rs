@@ -78,7 +78,7 @@ impl ClusterService {
             if let Some(unknown) = scenarios.iter().find(|name| !chosen.contains_key(name)) {
                 let near = nearest(unknown, chosen.keys().copied());
                 let next = near.map_or_else(
-                    || "`runi ps --schedules` lists them".to_owned(),
+                    || "`runi runs ps --schedules` lists them".to_owned(),
                     |near| format!("did you mean `{near}`?"),
                 );
                 return Err(Status::not_found(format!(

@@ -79,7 +79,7 @@ impl ClusterService {
         if secret.changed_by != GENERATED {
             let by = &secret.changed_by;
             let message = format!(
-                "`{by}` has set `{herd}/{name}`, so only people know its next value; use `runi secret set {herd}/{name}`"
+                "`{by}` has set `{herd}/{name}`, so only people know its next value; use `runi cluster secret set {herd}/{name}`"
             );
             return Err(Status::failed_precondition(message));
         }

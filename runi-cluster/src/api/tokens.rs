@@ -30,7 +30,7 @@ impl ClusterService {
             signing_key,
         } = request.into_inner();
         if caller.scope.is_some() {
-            let reason = "a token of `runi auth token` cannot create others; use the credentials of the account".to_owned();
+            let reason = "a token of `runi cluster auth token` cannot create others; use the credentials of the account".to_owned();
             return Err(self.0.refuse(&caller.name, "create a token", reason).await);
         }
         let valid = if seconds == 0 {
@@ -40,12 +40,12 @@ impl ClusterService {
         };
         if valid > DAY {
             return Err(Status::invalid_argument(
-                "such a token is valid for a day at most; for longer ones, use `runi auth add`",
+                "such a token is valid for a day at most; for longer ones, use `runi cluster auth add`",
             ));
         }
         if herds.len() > MAX_HERDS || !herds.iter().all(|herd| is_name(herd)) {
             return Err(Status::invalid_argument(format!(
-                "name up to {MAX_HERDS} herds as `runi ps` shows them, or none for all"
+                "name up to {MAX_HERDS} herds as `runi runs ps` shows them, or none for all"
             )));
         }
         check_signing_key(&signing_key)?;
@@ -79,7 +79,7 @@ impl ClusterService {
             >= MAX_TOKENS
         {
             let message = format!(
-                "an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use `runi auth revoke`"
+                "an account can have {MAX_TOKENS} valid tokens; let them end sooner, or use `runi cluster auth revoke`"
             );
             return Err(Status::resource_exhausted(message));
         }

@@ -54,7 +54,7 @@ impl ClusterService {
             if self.can(caller, Permission::ReadSecrets, herd)?
                 && self.0.secret_value(herd, name)?.is_none()
             {
-                warnings.push(format!("the secret `secret://{herd}/{name}` is missing; `runi secret set {herd}/{name}` stores it"));
+                warnings.push(format!("the secret `secret://{herd}/{name}` is missing; `runi cluster secret set {herd}/{name}` stores it"));
             }
         }
         warnings.truncate(MAX_WARNINGS);

@@ -332,7 +332,7 @@ impl<'a> Remote<'a> {
         if reason.contains("could not read Username") {
             return match self.repository.secret.is_empty() {
                 true => "the server wants credentials; add the repository again with `--secret HERD/NAME`".to_owned(),
-                false => "the server refuses the credentials; `runi secret set` replaces them".to_owned(),
+                false => "the server refuses the credentials; `runi cluster secret set` replaces them".to_owned(),
             };
         }
         // A server can repeat what it has got.

@@ -30,7 +30,7 @@ fn set(progress: &mut Progress, state: State, reason: &str) {
 /// The command that asks for another look.
 fn sync_command(repository: &Repository) -> String {
     format!(
-        "runi gitops sync --workspace '{}' --env {}",
+        "runi cluster gitops sync --workspace '{}' --env {}",
         repository.workspace, repository.environment
     )
 }
@@ -119,7 +119,7 @@ impl Follower {
         );
         let head = match secret {
             Some(None) => {
-                Err("its secret was removed; `runi secret set` stores it again".to_owned())
+                Err("its secret was removed; `runi cluster secret set` stores it again".to_owned())
             }
             _ => remote.head().await,
         };
@@ -229,6 +229,7 @@ impl Follower {
         } = repository;
         let account = self.account(repository)?;
         let mut arguments = vec![
+            "cluster".to_owned(),
             "gitops".to_owned(),
             "build".to_owned(),
             progress.head.clone(),

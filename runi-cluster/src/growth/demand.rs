@@ -56,7 +56,7 @@ impl Need {
         }
         let all = [own, &vec![node; max.min(self.request.executors.len() + 1)]].concat();
         (!fits(&all))
-            .then(|| format!("has too little room for all executors with `--max-added {max}`"))
+            .then(|| format!("has too little room for all executors with `--autoscale-max {max}`"))
     }
 
     /// Whether a machine that cannot take the other run cannot take this one either.

@@ -393,7 +393,7 @@ impl Step<'_> {
             .await?
         {
             let mut variables = demand::variables(need.as_ref());
-            variables.push(("RUNI_MACHINE", name.clone()));
+            variables.push(("RUNI_NODE", name.clone()));
             let command = tokio::spawn(command::run(
                 self.growth.add.clone(),
                 variables,
@@ -560,7 +560,7 @@ impl Step<'_> {
             }
             None => {
                 if watched.command.is_none() && watched.removing.is_over() {
-                    let variables = vec![("RUNI_MACHINE", name.to_owned())];
+                    let variables = vec![("RUNI_NODE", name.to_owned())];
                     watched.command = Some(tokio::spawn(command::run(
                         self.growth.remove.clone(),
                         variables,

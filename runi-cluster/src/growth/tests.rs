@@ -63,7 +63,7 @@ fn a_run_with_executors_gets_machines_if_enough_of_them_can_take_it() {
     for (node, max, reason) in [
         (node(2000, true), 9, "too small"),
         (node(4000, false), 9, "not reachable"),
-        (node(4000, true), 2, "--max-added"),
+        (node(4000, true), 2, "--autoscale-max"),
     ] {
         assert!(
             need.obstacle(&node, &[], max).unwrap().contains(reason),

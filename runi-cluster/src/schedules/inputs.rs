@@ -208,7 +208,7 @@ impl Inputs {
 }
 
 impl State {
-    /// Forgets the inputs that a run of `runi apply` or `runi trigger` has read. A run that is cancelled or skipped leaves them to the schedule.
+    /// Forgets the inputs that a run of `runi apply` or `runi runs trigger` has read. A run that is cancelled or skipped leaves them to the schedule.
     pub(super) fn served(&mut self, reader: &Reader<'_>) {
         for run in reader
             .ended

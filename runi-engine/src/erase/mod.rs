@@ -194,12 +194,12 @@ fn sweep_cluster_states(
         // Only the next run of the scenario completes the publish. It would bring the person back.
         if crate::sink::is_publishing(&options.root, &state)? {
             let why = format!(
-                "a run of `{slug}` has not published all of its outputs; run `runi trigger {slug} --wait`, and erase again"
+                "a run of `{slug}` has not published all of its outputs; run `runi runs trigger {slug} --wait`, and erase again"
             );
             return Err(EngineError::engine("cannot erase")(why));
         }
         if crate::sink::sweep_below(&options.root, &state)?.1 > 0 {
-            problems.push(format!("a run of `{slug}` still has temporary files; run `runi trigger {slug} --wait`, and erase again"));
+            problems.push(format!("a run of `{slug}` still has temporary files; run `runi runs trigger {slug} --wait`, and erase again"));
         }
     }
     Ok(problems)

@@ -14,7 +14,7 @@ use crate::sql::{CompiledExpr, DataFusionEngine, Evaluation};
 use arrow::datatypes::SchemaRef;
 use runi_model::ir::{NodeId, SourceNode};
 use runi_model::sql::Bindings;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -24,10 +24,7 @@ pub(crate) struct RunContext {
     pub(crate) run_id: String,
     pub(crate) scenario: String,
     pub(crate) project: String,
-    /// The sinks that add rows even if an earlier run has added them.
-    pub(crate) again: BTreeSet<String>,
-    /// See [`RunOptions::anew`](super::RunOptions::anew).
-    pub(crate) anew: bool,
+    pub(crate) rerun: super::Rerun,
     /// `None` unless a source has `since=`.
     pub(crate) start: Option<Start>,
     /// `None` unless the run is a batch of a stream.

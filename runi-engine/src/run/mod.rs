@@ -27,6 +27,7 @@ mod progress;
 mod promote;
 mod quarantine_writer;
 mod query;
+mod rerun;
 mod rewrites;
 mod secret;
 mod shown;
@@ -49,6 +50,7 @@ pub use identity::scenario_digest;
 pub(crate) use identity::series;
 pub use progress::Progress;
 pub use promote::Promotion;
+pub use rerun::{ForcedSinks, Rerun, UnknownSinkError};
 pub(crate) use rewrites::{Reader, Rewrites};
 pub use secret::{GivenSecret, SecretOrigin, SecretOrigins, encryption_key};
 pub(crate) use secret::{existing_key, password, read_secret};
@@ -76,7 +78,7 @@ use runi_model::graph::Graph;
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RecordFormat};
 use runi_model::record::{DriftRecord, ReplayedRecord, RunError, RunRecord, RunStatus};
 use sink_writer::SinkWriter;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -91,12 +93,8 @@ pub struct RunOptions {
     pub project: String,
     /// The digest of the artifact that runs, for the run log.
     pub artifact: Option<String>,
-    /// The sinks that add rows to their tables even if an earlier run has added the same rows, with the slugs of their scenarios.
-    pub again: BTreeSet<(String, String)>,
-    /// Whether the rows of an interval are replaced even if neither its inputs nor its scenario have changed.
-    pub anew: bool,
-    /// Whether sources with `since=` read everything.
-    pub reads_all: bool,
+    /// Which completed work to repeat.
+    pub rerun: Rerun,
     /// The records that a [replay](crate::replay) reads instead of a source. Its rows are added whatever earlier runs have read.
     pub replayed: Vec<ReplayedRecord>,
     pub stream: StreamOptions,
@@ -139,9 +137,7 @@ impl RunOptions {
             root: root.into(),
             project: String::new(),
             artifact: None,
-            again: BTreeSet::new(),
-            anew: false,
-            reads_all: false,
+            rerun: Rerun::No,
             replayed: Vec::new(),
             stream: StreamOptions::default(),
             connectors: Connectors::default(),
@@ -380,13 +376,7 @@ fn attempt(
         run_id: record.run_id.clone(),
         scenario: pipeline.scenario.clone(),
         project: options.project.clone(),
-        anew: options.anew,
-        again: options
-            .again
-            .iter()
-            .filter(|(slug, _)| *slug == pipeline.slug)
-            .map(|(_, sink)| sink.clone())
-            .collect(),
+        rerun: options.rerun.clone(),
         start,
         stream,
         claims: options.claims.clone(),

@@ -102,7 +102,7 @@ pub(crate) struct Start {
     number: u64,
     /// What the batch before this position has read, if it is the last one of all tables.
     inputs: Option<String>,
-    /// The position of each table, by the name of its sink. Empty with `--again`.
+    /// The position of each table, by the name of its sink. Empty with `--rerun`.
     found: BTreeMap<String, i64>,
     /// See [`Position::searched`], for the batch before this position.
     searched: BTreeSet<String>,
@@ -144,7 +144,7 @@ impl Start {
         let tables = pipeline
             .sinks
             .iter()
-            .filter(|sink| sink.location.format.is_table() && !options.reads_all);
+            .filter(|sink| sink.location.format.is_table() && !options.rerun.ignores_checkpoints());
         let mut tables = tables
             .map(|sink| Ok((sink, stored(pipeline, sink, options)?)))
             .collect::<Result<Vec<Table<'_>>, EngineError>>()?;
@@ -194,7 +194,7 @@ impl Start {
             found,
             searched,
             ahead,
-            reads_all: options.reads_all,
+            reads_all: options.rerun.ignores_checkpoints(),
             accepts_gaps,
         }))
     }
@@ -577,7 +577,7 @@ fn differing(tables: &[Table<'_>]) -> EngineError {
     };
     let why = format!(
         "its table {state}, but earlier runs have read rows for `{}` that would be left out; restore the tables to the same run, or delete them \
-         to load them anew. If no table has `mode=append`, `--again` reads everything without that. `--accept-gaps` goes on without these rows",
+         to load them anew. If no table has `mode=append`, `--rerun` reads everything without that. `--accept-gaps` goes on without these rows",
         ahead.name
     );
     EngineError::sink(&behind.name, why)

@@ -55,7 +55,7 @@ impl Promotion<'_> {
             .pipeline
             .during
             .as_ref()
-            .map(|interval| format!(" --start {interval} --end {interval} --again"))
+            .map(|interval| format!(" --start {interval} --end {interval} --rerun"))
             .unwrap_or_default();
         let again = format!("run it again: `runi run {name} --env {here}{during}`");
         if let Some(sink) = self

@@ -193,8 +193,8 @@ impl Reader {
         }
         let slug = &self.pipeline.slug;
         Err(EngineError::engine("cannot change the table")(format!(
-            "`{slug}` has not read its new rows yet; run `runi run {slug}`, and erase again; in a cluster, use `runi trigger {slug} --wait`, \
-             and first `runi pause` a stream that writes the table"
+            "`{slug}` has not read its new rows yet; run `runi run {slug}`, and erase again; in a cluster, use `runi runs trigger {slug} --wait`, \
+             and first `runi runs pause` a stream that writes the table"
         )))
     }
 

@@ -239,7 +239,7 @@ pub(crate) fn with_positions<'p>(
 fn read_in_another_way(source: &str, path: &str, since: &str) -> EngineError {
     let message = format!(
         "was read in another way by earlier runs, without `since={since}`, so all of its rows would be added again; to start anew, remove the rows \
-         from the target and run with `--again`"
+         from the target and run with `--rerun`"
     );
     EngineError::BadInput {
         source_name: source.to_owned(),

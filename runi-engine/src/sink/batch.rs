@@ -150,7 +150,7 @@ impl Batch {
         };
         let why = format!(
             "the table seems to have got these rows under another name; {later}rename it back, or, if the sources still have all of its \
-             rows, empty it to load it anew. `--again={sink}` adds the rows in any case"
+             rows, empty it to load it anew. `--rerun={sink}` adds the rows in any case"
         );
         if is_repeated { Err(why) } else { Ok(()) }
     }
@@ -190,7 +190,7 @@ impl Batch {
             }
             if is_append && has_rows && position != NO_POSITION && refilled.contains(sink) {
                 return Err(
-                    "`--again` reads everything, so the table would get its rows a second time; run without `--again`, or remove the rows first",
+                    "`--rerun` reads everything, so the table would get its rows a second time; run without `--rerun`, or remove the rows first",
                 );
             }
         }
@@ -216,7 +216,7 @@ impl Batch {
             {
                 return Err(
                     "the table has rows of earlier runs without `since=`, so it does not know what they have read; run once with the \
-                            same inputs as the last of them, or with `--again` to add all rows; if a database has restored only this \
+                            same inputs as the last of them, or with `--rerun` to add all rows; if a database has restored only this \
                             table, also restore the positions that Runi keeps there",
                 );
             }

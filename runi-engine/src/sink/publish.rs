@@ -228,7 +228,7 @@ impl Outcome {
         let refused: Vec<String> = refused.collect();
         let again = match &record.interval {
             Some(interval) => format!(
-                "{} --start {interval} --end {interval} --again",
+                "{} --start {interval} --end {interval} --rerun",
                 record.slug
             ),
             None => record.slug.clone(),

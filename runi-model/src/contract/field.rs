@@ -103,7 +103,7 @@ pub enum Mask {
     Hash,
     /// Keyed and deterministic, in the form of an identifier (`tok_` and 26 characters).
     Tokenise,
-    /// Authenticated encryption, with another result each time. `runi decrypt` restores the value.
+    /// Authenticated encryption, with another result each time. `runi privacy decrypt` restores the value.
     Encrypt,
     /// Replaces all but the last `keep` characters with `*` (`@mask(partial, keep=4)`).
     Partial { keep: u32 },

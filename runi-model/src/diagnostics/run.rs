@@ -31,7 +31,7 @@ codes! {
     OUTPUT_REFUSED = "E0816", "output-refused", Error;
     /// A run has ended, but the run log could not be written.
     NOT_LOGGED = "E0817", "not-logged", Error;
-    /// `runi decrypt` cannot decrypt a value.
+    /// `runi privacy decrypt` cannot decrypt a value.
     NOT_DECRYPTED = "E0818", "not-decrypted", Error;
     /// A run took longer than the `@timeout` of its scenario.
     TIMED_OUT = "E0819", "timed-out", Error;

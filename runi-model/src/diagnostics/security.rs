@@ -1,4 +1,4 @@
-//! What `runi secure` finds.
+//! What `runi artifact secure` finds.
 
 use crate::diagnostic::{Diagnostic, Place};
 use crate::name::{LOCK, MANIFEST};
@@ -115,7 +115,7 @@ pub fn moving_package(place: Place, name: &str, reference: &str) -> Diagnostic {
 pub fn unsigned_package(name: &str, is_artifact: bool) -> Diagnostic {
     let help = if is_artifact {
         format!(
-            "trust the key of its publisher with `runi keys trust NAME PUBLIC_KEY --signs packages`, then run `runi update {name}`"
+            "trust the key of its publisher with `runi artifact keys trust NAME PUBLIC_KEY --signs packages`, then run `runi update {name}`"
         )
     } else {
         format!(
@@ -138,6 +138,6 @@ pub fn key_ends(place: Place, name: &str, until: Date) -> Diagnostic {
         format!("artifacts with signatures of the key `{name}` run until {until}"),
     )
     .with_help(format!(
-        "run `runi keys rotate {name}`, and sign what you need for longer"
+        "run `runi artifact keys rotate {name}`, and sign what you need for longer"
     ))
 }

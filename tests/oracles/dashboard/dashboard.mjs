@@ -155,7 +155,7 @@ async function documentationSite() {
 async function deploy() {
   await start(["up", "--listen", "127.0.0.1:0"], "stderr", /Ready/);
   runi("apply", "--wait");
-  runi("catalog", "out/silver/trades", "--annotate", `known-issue=${MARKUP}`);
+  runi("cluster", "catalog", "out/silver/trades", "--annotate", `known-issue=${MARKUP}`);
 }
 
 async function liveDashboard() {
@@ -171,7 +171,7 @@ async function signIn() {
   const page = await open("phone");
   await page.goto(`https://${member}`);
   await inspect(page, "sign-in");
-  for (const [token, heading] of [["wrong", "alert"], [runi("auth", "token"), "status"]]) {
+  for (const [token, heading] of [["wrong", "alert"], [runi("cluster", "auth", "token"), "status"]]) {
     await page.getByLabel("Token").fill(token);
     await page.getByRole("button", { name: "Sign in" }).click();
     await page.getByRole(heading).waitFor();

@@ -77,7 +77,7 @@ pub(super) fn versions(
             from.unwrap_or("the history of HEAD")
         );
         return Err(
-            CommandError::usage(message).hint("`runi contract catalog` lists all contracts; one that was never committed has no history")
+            CommandError::usage(message).hint("`runi contract hash` lists all contracts; one that was never committed has no history")
         );
     }
     Ok(versions)

@@ -1,7 +1,6 @@
 //! `runi contract …`: one file per subcommand.
 
 mod bump;
-mod catalog;
 mod export;
 mod generate;
 mod hash;
@@ -24,8 +23,6 @@ pub(crate) enum ContractCommand {
     Validate(validate::ContractValidateArgs),
     /// Print the hash of each contract
     Hash(hash::ContractHashArgs),
-    /// List all contracts with owner, version and fields
-    Catalog(catalog::ContractCatalogArgs),
     /// Generate contracts from source code, schemas or data files
     #[command(visible_alias = "import")]
     Gen(generate::ContractGenArgs),
@@ -44,7 +41,6 @@ impl ContractCommand {
         match self {
             Self::Validate(args) => validate::exec(args, global, shell),
             Self::Hash(args) => hash::exec(args, global, shell),
-            Self::Catalog(args) => catalog::exec(args, global, shell),
             Self::Gen(args) => generate::exec(args, global, shell),
             Self::Export(args) => export::exec(args, global, shell),
             Self::History(args) => history::exec(args, global, shell),

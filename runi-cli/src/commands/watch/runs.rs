@@ -7,7 +7,7 @@ use crate::error::CommandError;
 use crate::intervals::{IntervalArgs, Schedule};
 use crate::shell::Tone;
 use crate::workspace;
-use runi_engine::run::RunOptions;
+use runi_engine::run::{Rerun, RunOptions};
 use runi_engine::runner::{Event, run_all};
 use runi_engine::sink::sweep;
 use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
@@ -96,13 +96,19 @@ pub(super) fn run(
             .iter()
             .any(|node| matches!(&node.kind, NodeKind::Source(source) if source.previous))
     };
-    options.anew = !pipelines.iter().any(reads_itself);
+    if !pipelines.iter().any(reads_itself) {
+        options.rerun = Rerun::Intervals;
+    }
     // Such a scenario without intervals must not keep the intervals of the others from running.
-    let anew = !pipelines
+    let can_rerun = !pipelines
         .iter()
         .any(|pipeline| pipeline.interval.is_some() && reads_itself(pipeline));
     let planning = RunOptions {
-        anew,
+        rerun: if can_rerun {
+            Rerun::Intervals
+        } else {
+            Rerun::No
+        },
         ..options.clone()
     };
     let mut schedule = Schedule::new(pipelines, &planning);

@@ -62,7 +62,7 @@ fn a_run_without_its_secret_causes_an_alert() {
     );
     assert!(
         errors(&cluster.run(space.root(), &["plan"]))
-            .contains("`runi secret set rows/key` stores it")
+            .contains("`runi cluster secret set rows/key` stores it")
     );
     assert_eq!(
         cluster
@@ -83,8 +83,13 @@ fn a_run_without_its_secret_causes_an_alert() {
             .contains("is missing"),
         "{alert}"
     );
-    assert!(errors(&cluster.run(space.root(), &["logs", "copy-rows"])).contains("is missing"));
-    assert!(errors(&cluster.run(space.root(), &["ps", "--env", "prod"])).contains("but in `dev`"));
+    assert!(
+        errors(&cluster.run(space.root(), &["runs", "logs", "copy-rows"])).contains("is missing")
+    );
+    assert!(
+        errors(&cluster.run(space.root(), &["runs", "ps", "--env", "prod"]))
+            .contains("but in `dev`")
+    );
     assert!(
         errors(&cluster.run(space.root(), &["runs", "--cluster", "--env", "prod"]))
             .contains("no such runs")
@@ -106,7 +111,7 @@ fn a_run_without_its_secret_causes_an_alert() {
             .contains("at least 2")
     );
     assert!(alerts.try_recv().is_err() && never.try_recv().is_err());
-    for list in [&["ps"][..], &["runs", "--cluster"]] {
+    for list in [&["runs", "ps"][..], &["runs", "--cluster"]] {
         let text = String::from_utf8(cluster.run(space.root(), list).stdout).unwrap();
         assert_eq!(
             text.matches("; an alert could not be sent").count(),

@@ -14,7 +14,7 @@ required = 1
 /// The id in a message that asks for approvals.
 pub(super) fn id(message: &str) -> String {
     message
-        .split("`runi approve ")
+        .split("`runi cluster approve ")
         .nth(1)
         .unwrap_or_else(|| panic!("{message}"))[..40]
         .to_owned()
@@ -46,23 +46,23 @@ fn a_change_needs_the_approval_of_somebody_else() {
     cluster.expect(
         "olga",
         root,
-        &["approve", &first],
+        &["cluster", "approve", &first],
         1,
         "somebody else has to approve it",
     );
     cluster.expect(
         "dev",
         root,
-        &["approve", &first],
+        &["cluster", "approve", &first],
         1,
         "that can `approve:plans`",
     );
-    cluster.expect("ada", root, &["approve", &first], 2, "no change");
-    cluster.expect("ada", root, &["approve"], 0, "0 changes");
+    cluster.expect("ada", root, &["cluster", "approve", &first], 2, "no change");
+    cluster.expect("ada", root, &["cluster", "approve"], 0, "0 changes");
     cluster.expect(
         "bob",
         root,
-        &["approve", &first],
+        &["cluster", "approve", &first],
         0,
         "has 1 of 1 approval, by bob",
     );
@@ -73,19 +73,25 @@ fn a_change_needs_the_approval_of_somebody_else() {
     cluster.expect(
         "bob",
         root,
-        &["approve", &second],
+        &["cluster", "approve", &second],
         0,
         "herd `team`: changes `ours`",
     );
     cluster.expect(
         "bob",
         root,
-        &["approve", &second, "--undo"],
+        &["cluster", "approve", &second, "--undo"],
         0,
         "has 0 of 1",
     );
-    cluster.expect("cy", root, &["approve", &second], 0, "has 1 of 1");
-    cluster.text(root, &["auth", "remove", "cy"]);
+    cluster.expect(
+        "cy",
+        root,
+        &["cluster", "approve", &second],
+        0,
+        "has 1 of 1",
+    );
+    cluster.text(root, &["cluster", "auth", "remove", "cy"]);
     assert_eq!(propose(&["apply"]), second);
 
     cluster.says(root, &["ci", "--plan"], 0, "plan: 1 action in dev");
@@ -96,12 +102,13 @@ fn a_change_needs_the_approval_of_somebody_else() {
         "{comment}"
     );
 
-    cluster.expect("bob", root, &["approve", &second], 0, "");
+    cluster.expect("bob", root, &["cluster", "approve", &second], 0, "");
     cluster.expect("olga", root, &["apply", "--wait"], 0, "Succeeded");
-    cluster.expect("bob", root, &["approve"], 0, "0 changes");
-    propose(&["rollback"]);
+    cluster.expect("bob", root, &["cluster", "approve"], 0, "0 changes");
+    propose(&["cluster", "rollback"]);
     let until = super::overrides::in_seconds(3600);
     let set = [
+        "cluster",
         "config",
         "set",
         "ours.memory",
@@ -114,7 +121,7 @@ fn a_change_needs_the_approval_of_somebody_else() {
     cluster.expect(
         "bob",
         root,
-        &["approve", &propose(&set)],
+        &["cluster", "approve", &propose(&set)],
         0,
         "`ours.memory` = `600MiB`",
     );
@@ -122,21 +129,28 @@ fn a_change_needs_the_approval_of_somebody_else() {
     cluster.expect(
         "bob",
         root,
-        &["audit", "--herd", "team"],
+        &["cluster", "audit", "--herd", "team"],
         0,
         "of `team` in `dev`, approved by bob",
     );
     let record = format!(
         "approved by bob: `ours.memory` = `600MiB` until {until}, with the reason \"x\\\", approved by cy\""
     );
-    cluster.says(root, &["audit"], 0, &record);
+    cluster.says(root, &["cluster", "audit"], 0, &record);
 
     let export = |options: &[&str]| -> Value {
         serde_json::from_str(
             &cluster.text(
                 root,
                 &[
-                    &["evidence", "--framework", "soc2", "--format", "json"],
+                    &[
+                        "cluster",
+                        "evidence",
+                        "--framework",
+                        "soc2",
+                        "--format",
+                        "json",
+                    ],
                     options,
                 ]
                 .concat(),
@@ -176,28 +190,47 @@ fn a_change_needs_the_approval_of_somebody_else() {
     assert!(
         rows(&all, "accounts").contains("\"dev\"") && rows(&all, "roles").contains("approve:plans")
     );
-    cluster.says(root, &["audit"], 0, all["audit_hash"].as_str().unwrap());
-    let last = propose(&["rollback"]);
-    cluster.text(root, &["auth", "remove", "olga"]);
-    cluster.expect("bob", root, &["approve", &last], 2, "no change");
+    cluster.says(
+        root,
+        &["cluster", "audit"],
+        0,
+        all["audit_hash"].as_str().unwrap(),
+    );
+    let last = propose(&["cluster", "rollback"]);
+    cluster.text(root, &["cluster", "auth", "remove", "olga"]);
+    cluster.expect("bob", root, &["cluster", "approve", &last], 2, "no change");
     cluster.expect(
         "bob",
         root,
-        &["evidence", "--framework", "soc2"],
+        &["cluster", "evidence", "--framework", "soc2"],
         1,
         "only administrators",
     );
     cluster.expect(
         "dev",
         root,
-        &["evidence", "--framework", "soc2", "--herd", "team"],
+        &[
+            "cluster",
+            "evidence",
+            "--framework",
+            "soc2",
+            "--herd",
+            "team",
+        ],
         1,
         "`read:audit`",
     );
     let (code, own) = cluster.run_as(
         "bob",
         root,
-        &["evidence", "--framework", "hipaa", "--herd", "team"],
+        &[
+            "cluster",
+            "evidence",
+            "--framework",
+            "hipaa",
+            "--herd",
+            "team",
+        ],
     );
     assert!(
         code == 0
@@ -231,6 +264,7 @@ fn each_herd_of_a_change_has_its_own_approvals() {
         "bob",
         root,
         &[
+            "cluster",
             "auth",
             "token",
             "--herd",
@@ -251,13 +285,13 @@ fn each_herd_of_a_change_has_its_own_approvals() {
         1,
         "the herd `other` has 0 of 2, the herd `team` has 0 of 1",
     ));
-    let (code, text) = cluster.run_as("narrow", root, &["approve", &id]);
+    let (code, text) = cluster.run_as("narrow", root, &["cluster", "approve", &id]);
     assert!(code == 0 && !text.contains("`other`"), "{text}");
     for _ in 0..2 {
         cluster.expect(
             "cy",
             root,
-            &["approve", &id],
+            &["cluster", "approve", &id],
             0,
             "moves `theirs` to another herd",
         );
@@ -268,7 +302,7 @@ fn each_herd_of_a_change_has_its_own_approvals() {
         1,
         "approvals: the herd `other` has 1 of 2;",
     );
-    cluster.expect("bob", root, &["approve", &id], 0, "");
+    cluster.expect("bob", root, &["cluster", "approve", &id], 0, "");
     cluster.says(root, &["apply"], 0, "Started");
 
     let sink = "@sink(type=csv, path=\"out/ours.csv\"";
@@ -281,7 +315,7 @@ fn each_herd_of_a_change_has_its_own_approvals() {
     cluster.expect(
         "bob",
         root,
-        &["approve"],
+        &["cluster", "approve"],
         0,
         "changes the schedule of `ours`",
     );
@@ -310,7 +344,7 @@ fn evidence_for_the_gdpr_has_the_personal_fields() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
-    let text = cluster.text(root, &["evidence", "--framework", "gdpr"]);
+    let text = cluster.text(root, &["cluster", "evidence", "--framework", "gdpr"]);
     let has = |parts: &[&str]| {
         text.lines()
             .any(|line| parts.iter().all(|part| line.contains(part)))

@@ -30,26 +30,29 @@ fn a_herd_reads_its_own_records_and_no_others() {
         .iter()
         .for_each(|name| cluster.add_account(root, name));
     cluster.store_secret(root, "team/spare");
-    cluster.text(root, &["secret", "remove", "team/spare"]);
+    cluster.text(root, &["cluster", "secret", "remove", "team/spare"]);
     cluster.text(root, &["apply", "--wait"]);
     cluster.text(root, &["cluster", "drain", "one"]);
     // One call starts scenarios of both herds.
-    cluster.text(root, &["trigger"]);
-    cluster.text(root, &["cancel", "ours"]);
-    assert_eq!(cluster.run_as("bob", root, &["trigger", "ours"]).0, 1);
+    cluster.text(root, &["runs", "trigger"]);
+    cluster.text(root, &["runs", "cancel", "ours"]);
+    assert_eq!(
+        cluster.run_as("bob", root, &["runs", "trigger", "ours"]).0,
+        1
+    );
 
     // To read runs is not enough, and a role in one herd opens nothing else.
     for (name, arguments) in [
-        ("bob", &["audit", "--herd", "team"][..]),
-        ("eve", &["audit", "--herd", "team"]),
-        ("ada", &["audit"]),
+        ("bob", &["cluster", "audit", "--herd", "team"][..]),
+        ("eve", &["cluster", "audit", "--herd", "team"]),
+        ("ada", &["cluster", "audit"]),
     ] {
         let (code, text) = cluster.run_as(name, root, arguments);
         assert!(code == 1 && !text.contains("applied"), "{name}: {text}");
     }
     cluster.store_secret(root, "other/late");
 
-    let (code, ours) = cluster.run_as("ada", root, &["audit", "--herd", "team"]);
+    let (code, ours) = cluster.run_as("ada", root, &["cluster", "audit", "--herd", "team"]);
     assert_eq!(code, 0, "{ours}");
     for record in [
         "stored the secret `team/spare`",
@@ -66,7 +69,7 @@ fn a_herd_reads_its_own_records_and_no_others() {
     for foreign in ["other", "theirs", "account", "founded", "drained"] {
         assert!(!ours.contains(foreign), "{foreign}: {ours}");
     }
-    let (_, theirs) = cluster.run_as("eve", root, &["audit", "--herd", "other"]);
+    let (_, theirs) = cluster.run_as("eve", root, &["cluster", "audit", "--herd", "other"]);
     assert!(
         theirs.contains("started theirs of")
             && !theirs.contains("ours")
@@ -74,14 +77,14 @@ fn a_herd_reads_its_own_records_and_no_others() {
         "{theirs}"
     );
     // Later records of others do not count for the limit.
-    let last = cluster.text(root, &["audit", "--herd", "team", "--last", "1"]);
+    let last = cluster.text(root, &["cluster", "audit", "--herd", "team", "--last", "1"]);
     assert!(
         last.lines().count() == 1 && last.contains("`eve` was refused"),
         "{last}"
     );
     assert!(
         cluster
-            .text(root, &["audit"])
+            .text(root, &["cluster", "audit"])
             .contains("started ours, theirs of `team`")
     );
 }

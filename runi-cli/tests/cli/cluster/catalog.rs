@@ -28,9 +28,10 @@ fn a_catalog_has_the_last_successful_run_and_only_readable_herds() {
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
     let catalog = || {
-        serde_json::from_str::<Value>(
-            &cluster.text(root, &["catalog", "--herd", "team", "--format", "json"]),
-        )
+        serde_json::from_str::<Value>(&cluster.text(
+            root,
+            &["cluster", "catalog", "--herd", "team", "--format", "json"],
+        ))
         .unwrap()
     };
     let first = catalog();
@@ -52,17 +53,17 @@ fn a_catalog_has_the_last_successful_run_and_only_readable_herds() {
     );
 
     cluster.add_account(root, "bob");
-    cluster.expect("bob", root, &["catalog"], 0, "Row 1.2.0");
+    cluster.expect("bob", root, &["cluster", "catalog"], 0, "Row 1.2.0");
     assert!(
         !cluster
-            .run_as("bob", root, &["catalog"])
+            .run_as("bob", root, &["cluster", "catalog"])
             .1
             .contains("theirs")
     );
     cluster.expect(
         "bob",
         root,
-        &["catalog", "--herd", "other"],
+        &["cluster", "catalog", "--herd", "other"],
         1,
         "`read:catalog`",
     );
@@ -97,7 +98,7 @@ fn a_catalog_has_the_last_successful_run_and_only_readable_herds() {
     space.write("data/rows.csv", "id\none\n");
     assert!(
         !cluster
-            .run(root, &["trigger", "ours", "--wait"])
+            .run(root, &["runs", "trigger", "ours", "--wait"])
             .status
             .success()
     );

@@ -85,11 +85,12 @@ fn certificates_count_although_clocks_differ_by_days() {
             return;
         };
         cluster.add_with_clock(&clocks, 5 * DAY);
-        let token = cluster.text(root, &["cluster", "token", "--agent"]);
+        let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
         cluster.add(
             "agent",
             root,
             &[
+                "cluster",
                 "agent",
                 "--join",
                 token.trim(),
@@ -101,9 +102,13 @@ fn certificates_count_although_clocks_differ_by_days() {
         // The agent still has the certificate from the future.
         clocks.set("one", -5 * DAY);
         cluster.kill("agent");
-        cluster.add("agent", root, &["agent", "--data", root.to_str().unwrap()]);
-        cluster.text(root, &["trigger"]);
-        cluster.wait_for(root, &["ps"], |text| text.contains("succeeded"));
+        cluster.add(
+            "agent",
+            root,
+            &["cluster", "agent", "--data", root.to_str().unwrap()],
+        );
+        cluster.text(root, &["runs", "trigger"]);
+        cluster.wait_for(root, &["runs", "ps"], |text| text.contains("succeeded"));
     });
 }
 
@@ -126,11 +131,12 @@ fn versions_keep_their_order_when_the_clock_is_set_back() {
             space.replace("features/all.dsl", "out/copy.csv", "out/second.csv");
             cluster.text(root, &["apply"]);
 
-            let token = cluster.text(root, &["cluster", "token", "--agent"]);
+            let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
             cluster.add(
                 "agent",
                 root,
                 &[
+                    "cluster",
                     "agent",
                     "--join",
                     token.trim(),
@@ -142,7 +148,7 @@ fn versions_keep_their_order_when_the_clock_is_set_back() {
                 text.contains("succeeded")
             });
             assert!(space.exists("out/second.csv") && !space.exists("out/copy.csv"));
-            cluster.text(root, &["rollback", "--wait"]);
+            cluster.text(root, &["cluster", "rollback", "--wait"]);
             assert!(space.exists("out/copy.csv"));
         },
     );
@@ -160,6 +166,7 @@ fn a_token_is_valid_again_after_a_short_jump_ahead() {
         cluster.text(
             &home,
             &[
+                "cluster",
                 "auth",
                 "token",
                 "--for",
@@ -169,10 +176,10 @@ fn a_token_is_valid_again_after_a_short_jump_ahead() {
             ],
         );
         clocks.set("one", 2 * DAY);
-        cluster.expect("script", &home, &["ps"], 4, "expired");
+        cluster.expect("script", &home, &["runs", "ps"], 4, "expired");
         // The leader looks for expired leases each second.
         std::thread::sleep(std::time::Duration::from_secs(3));
         clocks.set("one", 0);
-        cluster.expect("script", &home, &["ps"], 0, "");
+        cluster.expect("script", &home, &["runs", "ps"], 0, "");
     });
 }

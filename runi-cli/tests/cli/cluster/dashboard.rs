@@ -110,9 +110,11 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
             .1
             .contains("quarantined 1 row in 1 scenario")
     );
-    let last: Value =
-        serde_json::from_str(&cluster.text(root, &["catalog", "out/ours.csv", "--format", "json"]))
-            .unwrap();
+    let last: Value = serde_json::from_str(&cluster.text(
+        root,
+        &["cluster", "catalog", "out/ours.csv", "--format", "json"],
+    ))
+    .unwrap();
     let last = format!("run-{}.html", last["runs"][0]["id"].as_str().unwrap());
     // The examples are stored a moment after the run has ended.
     let start = Instant::now();
@@ -130,25 +132,48 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     space.replace("contracts/row.contract", "1.0.0", "1.0.1");
     cluster.text(root, &["apply", "--wait"]);
     space.write("data/rows.csv", "id\none\n");
-    assert!(!cluster.run(root, &["trigger", "--wait"]).status.success());
+    assert!(
+        !cluster
+            .run(root, &["runs", "trigger", "--wait"])
+            .status
+            .success()
+    );
     cluster.expect(
         "bob",
         root,
-        &["catalog", "out/ours.csv", "--annotate", "why=<b>No ids"],
+        &[
+            "cluster",
+            "catalog",
+            "out/ours.csv",
+            "--annotate",
+            "why=<b>No ids",
+        ],
         0,
         "Stored",
     );
     cluster.expect(
         "bob",
         root,
-        &["catalog", "out/ours.csv", "--annotate", "a b=text"],
+        &[
+            "cluster",
+            "catalog",
+            "out/ours.csv",
+            "--annotate",
+            "a b=text",
+        ],
         2,
         "known-issue",
     );
     cluster.expect(
         "cat",
         root,
-        &["catalog", "out/ours.csv", "--annotate", "why=text"],
+        &[
+            "cluster",
+            "catalog",
+            "out/ours.csv",
+            "--annotate",
+            "why=text",
+        ],
         1,
         "`write:annotations`",
     );
@@ -156,7 +181,11 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     let describe = |account, place| {
         serde_json::from_str::<Value>(
             &cluster
-                .run_as(account, root, &["catalog", place, "--format", "json"])
+                .run_as(
+                    account,
+                    root,
+                    &["cluster", "catalog", place, "--format", "json"],
+                )
                 .1,
         )
         .unwrap()
@@ -207,9 +236,18 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
             .unwrap()
             .to_owned()
     };
-    let text = cluster.text(root, &["catalog", &id(&theirs), "--format", "json"]);
+    let text = cluster.text(
+        root,
+        &["cluster", "catalog", &id(&theirs), "--format", "json"],
+    );
     assert!(text.contains(&id(&ours)), "{text}");
-    cluster.expect("bob", root, &["catalog", &id(&theirs)], 2, "no dataset");
+    cluster.expect(
+        "bob",
+        root,
+        &["cluster", "catalog", &id(&theirs)],
+        2,
+        "no dataset",
+    );
 
     let Credentials { address, token, .. } = cluster.own_credentials();
     let runs = |query: &str| {
@@ -300,7 +338,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     cluster.expect(
         "bob",
         root,
-        &["catalog", "out/ours.csv", "--annotate", "why="],
+        &["cluster", "catalog", "out/ours.csv", "--annotate", "why="],
         0,
         "Removed",
     );
@@ -308,7 +346,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     cluster.expect(
         "bob",
         root,
-        &["audit", "--herd", "team"],
+        &["cluster", "audit", "--herd", "team"],
         0,
         "removed the annotation `why` of `out/ours.csv`",
     );
@@ -327,7 +365,7 @@ fn a_run_without_new_rows_does_not_hide_the_quarantine() {
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
     cluster.add_account(root, "bob");
-    cluster.text(root, &["trigger", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "--wait"]);
     assert!(
         cluster
             .page("bob", "quarantine.html")
@@ -335,7 +373,7 @@ fn a_run_without_new_rows_does_not_hide_the_quarantine() {
             .contains("runi replay load")
     );
     space.write("data/more.csv", "id\n4\n");
-    cluster.text(root, &["trigger", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "--wait"]);
     assert!(cluster.page("bob", "").1.contains("<b>1</b> Good"));
 }
 
@@ -371,7 +409,10 @@ fn other_sites_and_other_users_get_no_page() {
     let (status, cookie, _) = sign_in(&[("origin", &origin)], "token=wrong");
     assert_eq!((status, cookie.as_str()), (401, ""));
     assert_eq!(sign_in(&[("origin", &origin)], &form).0, 403);
-    let form = format!("token={}", cluster.text(root, &["auth", "token"]).trim());
+    let form = format!(
+        "token={}",
+        cluster.text(root, &["cluster", "auth", "token"]).trim()
+    );
     let cookie = sign_in(&[("origin", &origin)], &form).1;
     assert!(cookie.contains("; Secure; HttpOnly"), "{cookie}");
     let cookie = ("cookie", cookie.split(';').next().unwrap());

@@ -31,12 +31,16 @@ fn assert_read_only(cluster: &Cluster, root: &Path) {
         "{}",
         errors(&refused)
     );
-    assert!(cluster.text(root, &["secret", "list"]).contains("before"));
+    assert!(
+        cluster
+            .text(root, &["cluster", "secret", "list"])
+            .contains("before")
+    );
 }
 
 /// What was acknowledged is there, and what was refused is not.
 fn assert_secrets(cluster: &Cluster, root: &Path, stored: &[&str]) {
-    let listed = cluster.text(root, &["secret", "list"]);
+    let listed = cluster.text(root, &["cluster", "secret", "list"]);
     assert!(
         stored.iter().all(|name| listed.contains(name)) && !listed.contains("refused"),
         "{listed}"
@@ -75,7 +79,7 @@ fn a_full_disk_makes_the_only_member_read_only_until_there_is_room() {
 
     free(&disk);
     cluster.store_secret(root, "team/after");
-    cluster.text(root, &["trigger", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "--wait"]);
     cluster.kill("one");
     cluster.add("one", root, MEMBER);
     assert_secrets(&cluster, root, &["before", "after"]);
@@ -99,6 +103,7 @@ fn changes_go_on_while_most_members_have_room() {
     cluster.text(
         root,
         &[
+            "cluster",
             "auth",
             "add",
             "ada",
@@ -122,17 +127,17 @@ fn changes_go_on_while_most_members_have_room() {
     cluster.text(root, &["apply", "--wait"]);
     assert!(
         !cluster
-            .text(root, &["why", "copy"])
+            .text(root, &["runs", "why", "copy"])
             .contains("runs on `one`")
     );
     // It does not learn this, so it must not accept the token.
-    cluster.text(root, &["auth", "remove", "ada"]);
+    cluster.text(root, &["cluster", "auth", "remove", "ada"]);
     let mut login: serde_json::Value =
         serde_json::from_slice(&std::fs::read(&account).unwrap()).unwrap();
     login["addresses"] = vec![cluster.addresses(root)["one"].clone()].into();
     std::fs::write(&account, login.to_string()).unwrap();
     let refused = cluster
-        .command(root, &["secret", "list"])
+        .command(root, &["cluster", "secret", "list"])
         .env("RUNI_CLUSTER", &account)
         .output()
         .unwrap();

@@ -21,7 +21,7 @@ fn a_version_that_has_never_succeeded_is_shown_and_runs_again() {
         std::fs::copy(&input, &away).unwrap();
         std::fs::remove_file(&input).unwrap();
         cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-        cluster.wait_for(root, &["ps"], |text| {
+        cluster.wait_for(root, &["runs", "ps"], |text| {
             text.contains("failed") && text.contains("skipped")
         });
         std::fs::copy(&away, &input).unwrap();
@@ -39,7 +39,7 @@ fn a_version_that_has_never_succeeded_is_shown_and_runs_again() {
     assert!(space.exists("out/gold/notional_by_symbol.csv"));
     assert_eq!(cluster.text(root, &["plan"]).trim(), "");
     // After a later failure, the outputs are still those of this version.
-    fail(&["trigger"]);
+    fail(&["runs", "trigger"]);
     assert_eq!(cluster.text(root, &["plan"]).trim(), "");
 }
 
@@ -56,6 +56,7 @@ fn a_herd_that_another_environment_has_changed_is_changed_back() {
     cluster.text(
         root,
         &[
+            "cluster",
             "auth",
             "add",
             "eve",
@@ -65,7 +66,7 @@ fn a_herd_that_another_environment_has_changed_is_changed_back() {
     );
     let eve_can_read = || {
         let output = cluster
-            .command(root, &["auth", "can-i", "read", "team"])
+            .command(root, &["cluster", "auth", "can-i", "read", "team"])
             .env("RUNI_CLUSTER", cluster.home.path().join("eve"))
             .output();
         output.unwrap().stdout.starts_with(b"yes")
@@ -110,11 +111,18 @@ fn nothing_remains_of_a_scenario_and_a_herd_that_are_removed() {
     let eve = cluster.home.path().join("eve");
     cluster.text(
         root,
-        &["auth", "add", "eve", "--out", eve.to_str().unwrap()],
+        &[
+            "cluster",
+            "auth",
+            "add",
+            "eve",
+            "--out",
+            eve.to_str().unwrap(),
+        ],
     );
     let eve_can_read = || {
         cluster
-            .command(root, &["auth", "can-i", "read", "old"])
+            .command(root, &["cluster", "auth", "can-i", "read", "old"])
             .env("RUNI_CLUSTER", &eve)
             .output()
             .unwrap()
@@ -166,7 +174,14 @@ fn a_plan_does_not_show_the_workspace_of_others() {
     let eve = cluster.home.path().join("eve");
     cluster.text(
         space.root(),
-        &["auth", "add", "eve", "--out", eve.to_str().unwrap()],
+        &[
+            "cluster",
+            "auth",
+            "add",
+            "eve",
+            "--out",
+            eve.to_str().unwrap(),
+        ],
     );
     cluster.text(space.root(), &["cluster", "drain", "one"]);
     cluster.text(space.root(), &["apply"]);
@@ -198,9 +213,9 @@ fn any_run_of_a_version_proves_it() {
     let cluster = Cluster::start(root);
     cluster.text(root, &["cluster", "drain", "one"]);
     cluster.text(root, &["apply"]);
-    cluster.text(root, &["cancel", "copy"]);
+    cluster.text(root, &["runs", "cancel", "copy"]);
     for command in ["trigger", "trigger", "cancel"] {
-        cluster.text(root, &[command, "copy"]);
+        cluster.text(root, &["runs", command, "copy"]);
     }
     assert_eq!(cluster.text(root, &["plan"]).trim(), "");
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);

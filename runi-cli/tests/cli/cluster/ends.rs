@@ -28,14 +28,14 @@ fn a_signal_or_a_timeout_is_named() {
     assert!(signal(inner, "KILL"));
     fails_with(&cluster, root, "signal", "the signal SIGKILL has killed it");
 
-    cluster.text(root, &["trigger"]);
+    cluster.text(root, &["runs", "trigger"]);
     let [outer, _] = cluster.slice("one");
     // Once it prints, the inner process ends with the outer one.
-    cluster.wait_for(root, &["logs", "copy-rows"], |log| !log.is_empty());
+    cluster.wait_for(root, &["runs", "logs", "copy-rows"], |log| !log.is_empty());
     assert!(signal(outer, "USR1"));
     fails_with(&cluster, root, "signal", "the signal SIGUSR1 has killed it");
 
-    cluster.text(root, &["trigger"]);
+    cluster.text(root, &["runs", "trigger"]);
     let [_, inner] = cluster.slice("one");
     // The first process of a namespace does not get this signal until it has a handler.
     eventually("the end of the slice", || {
@@ -85,7 +85,9 @@ fn the_limit_for_threads_is_named() {
     let Some(limit) = thread_limit(inner) else {
         return skip("this user cannot limit threads");
     };
-    cluster.wait_for(root, &["logs", "copy-rows"], |log| log.contains("Retry"));
+    cluster.wait_for(root, &["runs", "logs", "copy-rows"], |log| {
+        log.contains("Retry")
+    });
     // No scenario can ask for thousands of threads, so the limit has to come down.
     std::fs::write(limit, "2").unwrap();
     fails_with(

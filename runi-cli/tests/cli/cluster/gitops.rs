@@ -30,7 +30,7 @@ impl Cluster {
     }
 
     fn releases(&self, root: &Path) -> usize {
-        self.text(root, &["rollback", "--list"])
+        self.text(root, &["cluster", "rollback", "--list"])
             .matches("sha256:")
             .count()
     }
@@ -42,12 +42,19 @@ impl Cluster {
         self.text(
             root,
             &[
-                &["gitops", "add", &serve(root), "--secret", "team/git"],
+                &[
+                    "cluster",
+                    "gitops",
+                    "add",
+                    &serve(root),
+                    "--secret",
+                    "team/git",
+                ],
                 options,
             ]
             .concat(),
         );
-        self.says(root, &["gitops", "sync"], 0, "Applied");
+        self.says(root, &["cluster", "gitops", "sync"], 0, "Applied");
     }
 }
 
@@ -65,13 +72,15 @@ fn only_good_commits_of_a_branch_are_applied() {
     let space = space.committed();
     let (root, first) = (space.root(), git(space.root(), &["rev-parse", "HEAD"]));
     let cluster = Cluster::start(root);
-    let sync = |code: i32, part: &str| cluster.says(root, &["gitops", "sync"], code, part);
+    let sync =
+        |code: i32, part: &str| cluster.says(root, &["cluster", "gitops", "sync"], code, part);
 
     // This server never answers, and everything below happens meanwhile.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     cluster.text(
         root,
         &[
+            "cluster",
             "gitops",
             "add",
             &format!("http://{}/a.git", silent.local_addr().unwrap()),
@@ -81,8 +90,13 @@ fn only_good_commits_of_a_branch_are_applied() {
     );
     let (mut waiting, _) = silent.accept().unwrap();
     cluster.follow(&space, &["--every", "1h"]);
-    cluster.wait_for(root, &["ps"], |text| text.matches("succeeded").count() == 2);
-    cluster.text(root, &["gitops", "remove", "--workspace", "silent"]);
+    cluster.wait_for(root, &["runs", "ps"], |text| {
+        text.matches("succeeded").count() == 2
+    });
+    cluster.text(
+        root,
+        &["cluster", "gitops", "remove", "--workspace", "silent"],
+    );
     // The connection ends with git.
     let _ = waiting.read_to_end(&mut Vec::new());
 
@@ -109,7 +123,7 @@ fn only_good_commits_of_a_branch_are_applied() {
     }
     assert!(
         cluster
-            .text(root, &["gitops", "list"])
+            .text(root, &["cluster", "gitops", "list"])
             .contains(&format!("failed  {}", &first[..12]))
     );
 
@@ -118,31 +132,41 @@ fn only_good_commits_of_a_branch_are_applied() {
     git(root, &["commit", "-q", "-a", "--amend", "-m", "rewritten"]);
     let head = &git(root, &["rev-parse", "HEAD"])[..12];
     sync(1, &format!("--force {head}`"));
-    cluster.says(root, &["gitops", "sync", "--force", &first], 1, head);
     cluster.says(
         root,
-        &["gitops", "sync", "--force", head],
+        &["cluster", "gitops", "sync", "--force", &first],
+        1,
+        head,
+    );
+    cluster.says(
+        root,
+        &["cluster", "gitops", "sync", "--force", head],
         1,
         &format!("--remove {head}`: the commit removes `spare`"),
     );
     assert_eq!(cluster.releases(root), 1);
-    cluster.says(root, &["gitops", "sync", "--remove", head], 0, head);
-    let scenarios = cluster.text(root, &["ps"]);
+    cluster.says(
+        root,
+        &["cluster", "gitops", "sync", "--remove", head],
+        0,
+        head,
+    );
+    let scenarios = cluster.text(root, &["runs", "ps"]);
     assert!(
         scenarios.contains("fresh") && !scenarios.contains("spare"),
         "{scenarios}"
     );
 
     let told = [
-        cluster.text(root, &["audit"]),
-        cluster.text(root, &["gitops", "list", "--format", "json"]),
+        cluster.text(root, &["cluster", "audit"]),
+        cluster.text(root, &["cluster", "gitops", "list", "--format", "json"]),
     ]
     .concat();
     assert!(
         told.contains(&format!("from the commit {head}")) && !told.contains(PASSWORD),
         "{told}"
     );
-    cluster.text(root, &["secret", "remove", "team/git"]);
+    cluster.text(root, &["cluster", "secret", "remove", "team/git"]);
     sync(4, "its secret was removed");
 
     for (url, option, part) in [
@@ -181,7 +205,16 @@ fn only_good_commits_of_a_branch_are_applied() {
             !cluster
                 .says(
                     root,
-                    &["gitops", "add", "--workspace", "other", option, "--", url],
+                    &[
+                        "cluster",
+                        "gitops",
+                        "add",
+                        "--workspace",
+                        "other",
+                        option,
+                        "--",
+                        url
+                    ],
                     2,
                     part
                 )
@@ -213,18 +246,24 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     cluster.expect(
         "bob",
         root,
-        &["gitops", "add", "https://example.com/a.git"],
+        &["cluster", "gitops", "add", "https://example.com/a.git"],
         1,
         "only administrators",
     );
     cluster.follow(&space, &["--as", "bot", "--every", "1h"]);
     assert!(
         !cluster
-            .run_as("eve", root, &["gitops", "list"])
+            .run_as("eve", root, &["cluster", "gitops", "list"])
             .1
             .contains("team")
     );
-    cluster.expect("eve", root, &["gitops", "sync"], 2, "follows no branch");
+    cluster.expect(
+        "eve",
+        root,
+        &["cluster", "gitops", "sync"],
+        2,
+        "follows no branch",
+    );
 
     // This commit has an empty plan, and its policy counts nevertheless.
     space.write(
@@ -233,12 +272,12 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     );
     space.write("CODEOWNERS", "* @bob\n");
     space.commit("a policy");
-    cluster.says(root, &["gitops", "sync"], 0, "Applied");
+    cluster.says(root, &["cluster", "gitops", "sync"], 0, "Applied");
     space.replace("herds/team.herd", "required = 1", "required = 0");
     space.commit("no approvals");
     cluster.says(
         root,
-        &["gitops", "sync"],
+        &["cluster", "gitops", "sync"],
         1,
         "`bot` has no role of the herd `team` that can `apply:herd`",
     );
@@ -248,7 +287,7 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     space.commit("no policy, and a field less");
     cluster.says(
         root,
-        &["gitops", "sync"],
+        &["cluster", "gitops", "sync"],
         1,
         "a change since the version that runs is denied",
     );
@@ -258,32 +297,44 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
         "  @accept(F003, until=2999-01-01, because=\"unused\", by=\"@eve\")\n  id ",
     );
     space.commit("accepted by somebody who is not an owner");
-    cluster.says(root, &["gitops", "sync"], 1, "`@eve` does not own");
+    cluster.says(
+        root,
+        &["cluster", "gitops", "sync"],
+        1,
+        "`@eve` does not own",
+    );
     git(root, &["reset", "-q", "--hard", "HEAD~2"]);
 
     space.replace(FEATURE, "out/ours.csv", "out/new.csv");
     let head = space.commit("another output");
     let id = super::approvals::id(&cluster.says(
         root,
-        &["gitops", "sync"],
+        &["cluster", "gitops", "sync"],
         1,
         "the herd `team` has 0 of 1",
     ));
     cluster.expect(
         "a",
         root,
-        &["approve", &id],
+        &["cluster", "approve", &id],
         1,
         "somebody else has to approve it",
     );
-    cluster.expect("bob", root, &["approve", &id], 0, &head);
-    cluster.wait_for(root, &["gitops", "list"], |text| {
+    cluster.expect("bob", root, &["cluster", "approve", &id], 0, &head);
+    cluster.wait_for(root, &["cluster", "gitops", "list"], |text| {
         text.contains(&format!("applied  {}", &head[..12]))
     });
     assert_eq!(cluster.releases(root), 2);
     let evidence = cluster.says(
         root,
-        &["evidence", "--framework", "soc2", "--format", "json"],
+        &[
+            "cluster",
+            "evidence",
+            "--framework",
+            "soc2",
+            "--format",
+            "json",
+        ],
         0,
         "the branch, as bot",
     );
@@ -293,14 +344,16 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
     );
 
     // After a rollback, the commit has its author again.
-    let rollback = || super::approvals::id(&cluster.run_as("bot", root, &["rollback"]).1);
-    cluster.expect("bob", root, &["approve", &rollback()], 0, "");
-    cluster.expect("bot", root, &["rollback"], 0, "");
-    let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
+    let rollback =
+        || super::approvals::id(&cluster.run_as("bot", root, &["cluster", "rollback"]).1);
+    cluster.expect("bob", root, &["cluster", "approve", &rollback()], 0, "");
+    cluster.expect("bot", root, &["cluster", "rollback"], 0, "");
+    let id =
+        super::approvals::id(&cluster.says(root, &["cluster", "gitops", "sync"], 1, "has 0 of 1"));
     cluster.expect(
         "a",
         root,
-        &["approve", &id],
+        &["cluster", "approve", &id],
         1,
         "somebody else has to approve it",
     );
@@ -320,15 +373,16 @@ fn a_branch_has_the_permissions_of_its_account_and_waits_for_approvals() {
         ],
     );
     let own = rollback();
-    let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
+    let id =
+        super::approvals::id(&cluster.says(root, &["cluster", "gitops", "sync"], 1, "has 0 of 1"));
     cluster.expect(
         "bob",
         root,
-        &["approve", &id],
+        &["cluster", "approve", &id],
         1,
         "somebody else has to approve it",
     );
-    cluster.expect("bob", root, &["approve", &own], 0, "has 1 of 1");
+    cluster.expect("bob", root, &["cluster", "approve", &own], 0, "has 1 of 1");
 }
 
 #[test]
@@ -378,15 +432,16 @@ fn a_merge_has_an_author_if_it_has_changes_of_its_own_and_data_is_not_a_herd() {
             ],
         );
     }
-    let id = super::approvals::id(&cluster.says(root, &["gitops", "sync"], 1, "has 0 of 1"));
+    let id =
+        super::approvals::id(&cluster.says(root, &["cluster", "gitops", "sync"], 1, "has 0 of 1"));
     cluster.expect(
         "eve",
         root,
-        &["approve", &id],
+        &["cluster", "approve", &id],
         1,
         "somebody else has to approve it",
     );
-    cluster.expect("bob", root, &["approve", &id], 0, "has 1 of 1");
+    cluster.expect("bob", root, &["cluster", "approve", &id], 0, "has 1 of 1");
 }
 
 #[test]
@@ -409,6 +464,7 @@ fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
     cluster.text(
         root,
         &[
+            "cluster",
             "gitops",
             "add",
             &serve(space.root()),
@@ -420,21 +476,21 @@ fn a_new_leader_follows_by_itself_and_applies_nothing_twice() {
             "1s",
         ],
     );
-    cluster.says(root, &["gitops", "sync"], 0, "Applied");
+    cluster.says(root, &["cluster", "gitops", "sync"], 0, "Applied");
 
     space.replace("teams/one/features/all.dsl", "out/ours.csv", "out/new.csv");
     let head = space.commit("another output");
     let leader = cluster.leader(root);
     cluster.kill(&leader);
     cluster.wait_for_leader(root, &leader);
-    cluster.wait_for(root, &["gitops", "list"], |text| {
+    cluster.wait_for(root, &["cluster", "gitops", "list"], |text| {
         text.contains(&format!("applied  {}", &head[..12]))
     });
-    cluster.says(root, &["gitops", "sync"], 0, "Applied");
+    cluster.says(root, &["cluster", "gitops", "sync"], 0, "Applied");
     assert_eq!(cluster.releases(root), 2);
 
-    cluster.text(root, &["rollback"]);
-    cluster.wait_for(root, &["gitops", "list"], |text| {
+    cluster.text(root, &["cluster", "rollback"]);
+    cluster.wait_for(root, &["cluster", "gitops", "list"], |text| {
         text.contains("somebody has applied another version")
     });
     assert_eq!(cluster.releases(root), 3);
@@ -462,18 +518,18 @@ fn a_rollback_during_a_build_lasts() {
     cluster.text(
         &root,
         &[
-            "gitops", "add", &address, "--secret", "team/git", "--every", "1h",
+            "cluster", "gitops", "add", &address, "--secret", "team/git", "--every", "1h",
         ],
     );
     arrived.recv_timeout(PATIENCE).unwrap();
-    cluster.text(&root, &["rollback"]);
+    cluster.text(&root, &["cluster", "rollback"]);
     drop(release);
-    cluster.wait_for(&root, &["gitops", "list"], |text| {
+    cluster.wait_for(&root, &["cluster", "gitops", "list"], |text| {
         text.contains("somebody has applied another version")
     });
     assert_eq!(cluster.releases(&root), 3);
-    cluster.says(&root, &["catalog"], 0, "out/ours.csv");
+    cluster.says(&root, &["cluster", "catalog"], 0, "out/ours.csv");
 
-    cluster.says(&root, &["gitops", "sync"], 0, "Applied");
-    cluster.says(&root, &["catalog"], 0, "out/third.csv");
+    cluster.says(&root, &["cluster", "gitops", "sync"], 0, "Applied");
+    cluster.says(&root, &["cluster", "catalog"], 0, "out/third.csv");
 }

@@ -7,11 +7,11 @@ use crate::support::Space;
 
 /// Starts a real agent, after it has tried the token with another name. It begins only when the file `go` exists.
 const ADD: &str = r#"set -e
-echo "$RUNI_MACHINE $RUNI_CORES $RUNI_MEMORY_MB $RUNI_HERD $RUNI_LABELS" >> added
+echo "$RUNI_NODE $RUNI_CORES $RUNI_MEMORY_MB $RUNI_HERD $RUNI_LABELS" >> added
 cat > token
 until [ -e go ]; do sleep 0.1; done
 "$1" cluster join --agent token --name other --state other 2> refused && exit 1
-"$1" agent --join token --name "$RUNI_MACHINE" --state "$RUNI_MACHINE" --data "$2" --label zone=eu > "$RUNI_MACHINE.log" 2>&1 &
+"$1" agent --join token --name "$RUNI_NODE" --state "$RUNI_NODE" --data "$2" --label zone=eu > "$RUNI_NODE.log" 2>&1 &
 "#;
 
 /// A directory for the files of the commands.
@@ -22,13 +22,13 @@ impl Operator {
         let [add, remove] =
             [add, remove].map(|command| format!("cd '{}' && {command}", self.0.root().display()));
         let options = [
-            "--add-command",
+            "--scale-up-command",
             &add,
-            "--remove-command",
+            "--scale-down-command",
             &remove,
-            "--add-after",
+            "--scale-up-after",
             "0s",
-            "--remove-after",
+            "--scale-down-after",
             "1s",
         ];
         // There is no workspace here, so the member itself runs nothing.
@@ -67,14 +67,14 @@ fn a_machine_is_added_once_for_waiting_runs_and_removed_when_it_is_idle() {
                     cluster,
                     address,
                     &add,
-                    "echo $RUNI_MACHINE >> removed",
-                    &["--max-added", "3"],
+                    "echo $RUNI_NODE >> removed",
+                    &["--autoscale-max", "3"],
                 )
             };
             let mut cluster = Cluster::new();
             start(&mut cluster, "127.0.0.1:0");
-            let token = cluster.text(root, &["cluster", "token", "--agent"]);
-            cluster.add("own", root, &["agent", "--join", token.trim()]);
+            let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
+            cluster.add("own", root, &["cluster", "agent", "--join", token.trim()]);
             cluster.text(root, &["apply"]);
             cluster.wait_for(root, &["cluster", "status"], |status| {
                 status.contains("joining") && !operator.lines("token").is_empty()
@@ -88,8 +88,10 @@ fn a_machine_is_added_once_for_waiting_runs_and_removed_when_it_is_idle() {
                 status.contains("joining")
             });
             operator.0.write("go", "");
-            cluster.wait_for(root, &["ps"], |text| text.matches("succeeded").count() == 2);
-            cluster.wait_for(root, &["audit"], |audit| {
+            cluster.wait_for(root, &["runs", "ps"], |text| {
+                text.matches("succeeded").count() == 2
+            });
+            cluster.wait_for(root, &["cluster", "audit"], |audit| {
                 audit.contains("removed the machine")
             });
             let (added, removed) = (operator.lines("added"), operator.lines("removed"));
@@ -115,7 +117,7 @@ fn a_machine_is_added_once_for_waiting_runs_and_removed_when_it_is_idle() {
             // No machine of this command is large enough, so it is tried once.
             space.replace("features/all.dsl", "memory=500MiB", "cpu=4000");
             cluster.text(root, &["apply"]);
-            cluster.wait_for(root, &["audit"], |audit| {
+            cluster.wait_for(root, &["cluster", "audit"], |audit| {
                 audit.matches("removed the machine").count() == 2
             });
             let status = cluster.run(root, &["cluster", "status"]);
@@ -127,7 +129,7 @@ fn a_machine_is_added_once_for_waiting_runs_and_removed_when_it_is_idle() {
             );
             assert_eq!(
                 cluster
-                    .text(root, &["audit"])
+                    .text(root, &["cluster", "audit"])
                     .matches("adds the machine")
                     .count(),
                 2
@@ -148,11 +150,11 @@ fn commands_that_fail_or_hang_and_machines_that_never_come_are_reported() {
             add,
             remove,
             &[
-                "--min-added",
+                "--autoscale-min",
                 "1",
-                "--max-added",
+                "--autoscale-max",
                 "1",
-                "--command-timeout",
+                "--scale-timeout",
                 timeout,
             ],
         );
@@ -164,10 +166,10 @@ fn commands_that_fail_or_hang_and_machines_that_never_come_are_reported() {
         "[ -e tried ] || { touch tried; exit 1; }",
         "10m",
     );
-    cluster.wait_for(root, &["audit"], |audit| {
+    cluster.wait_for(root, &["cluster", "audit"], |audit| {
         audit.matches("adds the machine").count() > 1
     });
-    let audit = cluster.text(root, &["audit"]);
+    let audit = cluster.text(root, &["cluster", "audit"]);
     let mut rest = audit.as_str();
     for part in [
         "(exit status: 3): no capacity for (the token)",
@@ -194,6 +196,6 @@ fn commands_that_fail_or_hang_and_machines_that_never_come_are_reported() {
     ] {
         cluster.kill("one");
         start(&mut cluster, add, "true", "1s");
-        cluster.wait_for(root, &["audit"], |audit| audit.contains(problem));
+        cluster.wait_for(root, &["cluster", "audit"], |audit| audit.contains(problem));
     }
 }

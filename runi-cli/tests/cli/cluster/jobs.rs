@@ -1,4 +1,4 @@
-//! `runi erase --cluster` and `runi replay --cluster`.
+//! `runi privacy erase --cluster` and `runi replay --cluster`.
 
 use super::caller::Caller;
 use super::overrides::in_seconds;
@@ -98,6 +98,7 @@ Scenario: copy
     cluster.text(
         root,
         &[
+            "cluster",
             "config",
             "set",
             "file",
@@ -106,7 +107,7 @@ Scenario: copy
             &in_seconds(3600),
         ],
     );
-    cluster.text(root, &["trigger", "load", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "load", "--wait"]);
     let runs: Value =
         serde_json::from_str(&cluster.text(root, &["runs", "--cluster", "--format", "json"]))
             .unwrap();
@@ -118,21 +119,30 @@ Scenario: copy
             .contains("Examples of quarantined rows")
     );
     // The override has changed its writer, so this run replaces its rows. After the erasure, nothing is new to it.
-    cluster.text(root, &["trigger", "copy", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "copy", "--wait"]);
     space.replace("in/a.csv", &format!("1,{ANN},30\n"), "");
     let subject = format!("Customer.email={ANN}");
-    let erase = ["erase", &subject, "--cluster", "--herd", "team", "--yes"];
+    let erase = [
+        "privacy",
+        "erase",
+        &subject,
+        "--cluster",
+        "--herd",
+        "team",
+        "--yes",
+    ];
     let rows = || {
         ["out/hashed.csv", "out/declared.csv", "out/spare.csv"]
             .map(|file| space.text(file).lines().count() - 1)
     };
 
-    cluster.expect("ola", root, &erase[..3], 2, "are in `other`, `team`");
-    cluster.expect("ron", root, &erase[..5], 1, "that can `erase:rows`");
+    cluster.expect("ola", root, &erase[..4], 2, "are in `other`, `team`");
+    cluster.expect("ron", root, &erase[..6], 1, "that can `erase:rows`");
     cluster.expect(
         "ola",
         root,
         &[
+            "privacy",
             "erase",
             &format!("Customer.mail={ANN}"),
             "--cluster",
@@ -142,7 +152,7 @@ Scenario: copy
         2,
         "did you mean `email`?",
     );
-    cluster.expect("ola", root, &erase[..5], 0, "add `--yes`");
+    cluster.expect("ola", root, &erase[..6], 0, "add `--yes`");
     assert_eq!(rows(), [2, 2, 2]);
 
     // While the erasure waits for the machine, a later run must not come first.
@@ -157,7 +167,7 @@ Scenario: copy
     cluster.wait_for(root, &["runs", "--cluster"], |runs| {
         runs.contains("waiting")
     });
-    cluster.text(root, &["trigger", "copy"]);
+    cluster.text(root, &["runs", "trigger", "copy"]);
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
     let output = erasure.wait_with_output().unwrap();
     assert!(
@@ -167,13 +177,13 @@ Scenario: copy
     );
     assert!(String::from_utf8_lossy(&output.stdout).contains("other herds: `other`"));
     assert_eq!(rows(), [1, 1, 1]);
-    cluster.wait_for(root, &["ps"], |scenarios| {
+    cluster.wait_for(root, &["runs", "ps"], |scenarios| {
         scenarios.matches("succeeded").count() == 2
     });
     cluster.expect("ola", root, &["runs", "--cluster"], 0, "removed 3 rows");
     assert!(
         cluster
-            .text(root, &["why", "copy"])
+            .text(root, &["runs", "why", "copy"])
             .contains("waits for the erasure")
     );
     assert_eq!(
@@ -191,11 +201,11 @@ Scenario: copy
     cluster.expect(
         "ola",
         root,
-        &["audit", "--herd", "team"],
+        &["cluster", "audit", "--herd", "team"],
         0,
         "removed 3 rows by `Customer.email`",
     );
-    let evidence = cluster.text(root, &["evidence", "--framework", "gdpr"]);
+    let evidence = cluster.text(root, &["cluster", "evidence", "--framework", "gdpr"]);
     assert!(
         evidence.contains("Art. 17") && evidence.matches("ended the erasure").count() == 2,
         "{evidence}"
@@ -265,7 +275,7 @@ Scenario: load
     cluster.expect(
         "ola",
         root,
-        &["catalog", "out/all"],
+        &["cluster", "catalog", "out/all"],
         0,
         "succeeded (replay)",
     );
@@ -273,7 +283,7 @@ Scenario: load
     cluster.expect(
         "ola",
         root,
-        &["audit", "--herd", "team"],
+        &["cluster", "audit", "--herd", "team"],
         0,
         "replayed 2 records",
     );
@@ -363,12 +373,12 @@ fn an_erasure_comes_after_older_replays_and_only_those_who_may_erase_cancel_it()
     cluster.expect(
         "ron",
         root,
-        &["cancel", &cancelled],
+        &["runs", "cancel", &cancelled],
         1,
         "that can `erase:rows`",
     );
-    cluster.run_as("ola", root, &["cancel", &cancelled]);
-    let evidence = cluster.text(root, &["evidence", "--framework", "gdpr"]);
+    cluster.run_as("ola", root, &["runs", "cancel", &cancelled]);
+    let evidence = cluster.text(root, &["cluster", "evidence", "--framework", "gdpr"]);
     assert!(
         evidence.contains(&format!("ended the erasure {cancelled}")),
         "{evidence}"
@@ -390,12 +400,14 @@ fn an_erasure_comes_after_older_replays_and_only_those_who_may_erase_cancel_it()
     cluster.expect(
         "ola",
         root,
-        &["audit", "--herd", "team"],
+        &["cluster", "audit", "--herd", "team"],
         0,
         "replayed 1 record",
     );
     assert!(
-        cluster.text(root, &["logs", &erasure]).contains("out/all"),
+        cluster
+            .text(root, &["runs", "logs", &erasure])
+            .contains("out/all"),
         "{text}"
     );
     assert!(
@@ -415,7 +427,9 @@ fn an_erasure_removes_the_files_of_killed_runs_and_names_directories_that_it_doe
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
     cluster.add_account(root, "ola");
-    cluster.wait_for(root, &["ps"], |scenarios| scenarios.contains("succeeded"));
+    cluster.wait_for(root, &["runs", "ps"], |scenarios| {
+        scenarios.contains("succeeded")
+    });
 
     // This is what a killed run leaves. No agent is large enough for `huge`, which must not keep the erasure from starting.
     let state = ".runi/cluster/shop/dev/load";
@@ -431,11 +445,12 @@ fn an_erasure_removes_the_files_of_killed_runs_and_names_directories_that_it_doe
 
     let other = Space::empty();
     other.write("in/a.csv", "id,email,age\n");
-    let token = cluster.text(root, &["cluster", "token", "--agent"]);
+    let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
     cluster.add(
         "two",
         other.root(),
         &[
+            "cluster",
             "agent",
             "--join",
             token.trim(),

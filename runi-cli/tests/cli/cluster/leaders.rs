@@ -48,7 +48,10 @@ fn each_time_gets_one_run_while_two_members_believe_that_they_lead() {
                 // The taint keeps the runs waiting.
                 let mut command = cluster.command(root, &[MEMBER, &["--taint", "idle"]].concat());
                 if name != "one" {
-                    command.args(["--join", cluster.text(root, &["cluster", "token"]).trim()]);
+                    command.args([
+                        "--join",
+                        cluster.text(root, &["cluster", "join-token"]).trim(),
+                    ]);
                 }
                 clocks.attach(name, &mut command);
                 cluster.start_machine(command, name, MEMBER);
@@ -71,15 +74,17 @@ fn each_time_gets_one_run_while_two_members_believe_that_they_lead() {
                     nanos: 0,
                 }
                 .to_string();
-                cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| {
-                    text.matches(&next).count() == 2
-                });
+                cluster.wait_for(
+                    root,
+                    &["runs", "ps", "--schedules", "--format", "json"],
+                    |text| text.matches(&next).count() == 2,
+                );
             };
             // A time would wait for the runs of `runi apply`.
             cluster.text(root, &["apply"]);
             ["cancels", "skips"]
                 .iter()
-                .for_each(|name| drop(cluster.text(root, &["cancel", name])));
+                .for_each(|name| drop(cluster.text(root, &["runs", "cancel", name])));
             cluster.add_account(root, "rita");
             wait_for_next(&cluster, 1);
             assert!(!cluster.page("rita", "").1.contains("late for its schedule"));

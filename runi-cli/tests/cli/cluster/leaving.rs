@@ -76,7 +76,7 @@ fn the_leader_leaves_without_its_keys_and_can_join_again() {
         errors(&refused)
     );
 
-    let token = cluster.text(root, &["cluster", "token"]);
+    let token = cluster.text(root, &["cluster", "join-token"]);
     let join = |cluster: &Cluster| {
         cluster
             .on(
@@ -141,7 +141,7 @@ fn an_agent_leaves_after_its_runs() {
     let root = space.root();
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["cluster", "drain", "one"]);
-    let token = cluster.text(root, &["cluster", "token", "--agent"]);
+    let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
     assert!(
         cluster
             .on(
@@ -167,9 +167,13 @@ fn an_agent_leaves_after_its_runs() {
         "{}",
         errors(&impostor)
     );
-    cluster.add("two", root, &["agent", "--data", root.to_str().unwrap()]);
+    cluster.add(
+        "two",
+        root,
+        &["cluster", "agent", "--data", root.to_str().unwrap()],
+    );
     cluster.text(root, &["apply"]);
-    cluster.wait_for(root, &["ps"], |text| text.contains("running"));
+    cluster.wait_for(root, &["runs", "ps"], |text| text.contains("running"));
     let mut leave = cluster
         .on("two", root, &["cluster", "leave"])
         .stderr(Stdio::piped())
@@ -179,13 +183,13 @@ fn an_agent_leaves_after_its_runs() {
         .lines()
         .map(Result::unwrap);
     assert!(lines.any(|line| line.contains("1 run")));
-    assert!(cluster.text(root, &["ps"]).contains("running"));
-    cluster.text(root, &["cancel", "copy-rows"]);
+    assert!(cluster.text(root, &["runs", "ps"]).contains("running"));
+    cluster.text(root, &["runs", "cancel", "copy-rows"]);
     assert!(leave.wait().unwrap().success());
     cluster.wait_for_end("two");
     assert!(
         cluster
-            .text(root, &["audit"])
+            .text(root, &["cluster", "audit"])
             .contains("`two` removed the machine `two`")
     );
 }

@@ -40,7 +40,7 @@ fn members_that_are_killed_answer_like_one_that_never_fails() {
         .collect();
     let mut cluster = Cluster::at(&addresses[0], root);
     for (name, address) in MEMBERS.iter().zip(&addresses).skip(1) {
-        let token = cluster.text(root, &["cluster", "token"]);
+        let token = cluster.text(root, &["cluster", "join-token"]);
         cluster.add(
             name,
             root,

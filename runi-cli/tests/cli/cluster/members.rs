@@ -16,11 +16,14 @@ fn earlier_versions_and_backups_bring_everything_back() {
     cluster.text(root, &["apply", "--wait"]);
     assert!(
         cluster
-            .text(root, &["rollback", "--wait"])
+            .text(root, &["cluster", "rollback", "--wait"])
             .contains("~ validate-and-enrich-trades")
     );
     assert_eq!(
-        cluster.text(root, &["rollback", "--list"]).lines().count(),
+        cluster
+            .text(root, &["cluster", "rollback", "--list"])
+            .lines()
+            .count(),
         4
     );
 
@@ -54,12 +57,12 @@ fn earlier_versions_and_backups_bring_everything_back() {
         before
     );
     // The secrets can be read, too.
-    cluster.text(root, &["trigger", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "--wait"]);
     assert!(!cluster.text(root, &["cluster", "status"]).contains("one "));
 
     // Members that join get all of this, although it has never been in the log.
     for name in ["three", "four"] {
-        let token = cluster.text(root, &["cluster", "token"]);
+        let token = cluster.text(root, &["cluster", "join-token"]);
         cluster.add(
             name,
             root,
@@ -73,7 +76,7 @@ fn earlier_versions_and_backups_bring_everything_back() {
         cluster.text(root, &["runs", "--cluster"]).lines().count(),
         runs
     );
-    cluster.text(root, &["trigger", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "--wait"]);
 }
 
 #[test]
@@ -81,10 +84,16 @@ fn a_member_refuses_to_start_with_damaged_files() {
     let space = Space::orders().committed();
     let root = space.root();
     let mut cluster = Cluster::start(root);
-    cluster.text(root, &["auth", "add", "ada", "--out", "ada.json"]);
+    cluster.text(
+        root,
+        &["cluster", "auth", "add", "ada", "--out", "ada.json"],
+    );
     // The state reaches the disk at most once a second.
     std::thread::sleep(Duration::from_millis(1200));
-    cluster.text(root, &["auth", "add", "bob", "--out", "bob.json"]);
+    cluster.text(
+        root,
+        &["cluster", "auth", "add", "bob", "--out", "bob.json"],
+    );
     cluster.kill("one");
     let state = cluster.home.path().join("one");
     let log = std::fs::read_dir(state.join("barn/log"))
@@ -149,7 +158,11 @@ fn a_member_refuses_to_start_with_damaged_files() {
         );
     }
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
-    assert!(cluster.text(root, &["auth", "list"]).contains("ada"));
+    assert!(
+        cluster
+            .text(root, &["cluster", "auth", "list"])
+            .contains("ada")
+    );
 }
 
 #[test]
@@ -159,7 +172,7 @@ fn three_members_survive_the_loss_of_any_one() {
     let mut cluster = Cluster::start(root);
     let mut used = String::new();
     for name in ["two", "three"] {
-        used = cluster.text(root, &["cluster", "token"]);
+        used = cluster.text(root, &["cluster", "join-token"]);
         // The list of processes shows only the name of the file.
         let file = cluster.home.path().join("token");
         std::fs::write(&file, &used).unwrap();
@@ -187,11 +200,11 @@ fn three_members_survive_the_loss_of_any_one() {
         ));
         assert!(refused.contains(reason), "{refused}");
     }
-    let token = cluster.text(root, &["cluster", "token", "--agent", "--herd", "hr"]);
+    let token = cluster.text(root, &["cluster", "join-token", "--agent", "--herd", "hr"]);
     cluster.add(
         "four",
         root,
-        &["agent", "--join", token.trim(), "--data", "."],
+        &["cluster", "agent", "--join", token.trim(), "--data", "."],
     );
     // The agent offers its data to all herds, but gets only runs and secrets of this one.
     cluster.wait_for(root, &["cluster", "status"], |status| {
@@ -205,14 +218,14 @@ fn three_members_survive_the_loss_of_any_one() {
     members
         .iter()
         .for_each(|name| drop(cluster.text(root, &["cluster", "drain", name, "--wait"])));
-    cluster.text(root, &["trigger", SCENARIO]);
-    cluster.wait_for(root, &["ps"], |text| {
+    cluster.text(root, &["runs", "trigger", SCENARIO]);
+    cluster.wait_for(root, &["runs", "ps"], |text| {
         text.contains("waits for data of the herd `finance`")
     });
     members
         .iter()
         .for_each(|name| drop(cluster.text(root, &["cluster", "drain", name, "--undo"])));
-    cluster.wait_for(root, &["ps"], |text| {
+    cluster.wait_for(root, &["runs", "ps"], |text| {
         !text.contains("waiting") && !text.contains("running")
     });
     for round in 0..3 {
@@ -223,7 +236,7 @@ fn three_members_survive_the_loss_of_any_one() {
             .unwrap();
         cluster.kill(name);
         // The first command meets a cluster without a leader.
-        cluster.text(root, &["trigger", SCENARIO, "--wait"]);
+        cluster.text(root, &["runs", "trigger", SCENARIO, "--wait"]);
         assert_ne!(cluster.leader(root), leader, "round {round}");
         // It comes back with another port.
         cluster.add(name, root, &["up", "--listen", "127.0.0.1:0"]);
@@ -245,11 +258,11 @@ fn three_members_survive_the_loss_of_any_one() {
         );
     };
     signal("-STOP");
-    cluster.text(root, &["trigger", SCENARIO, "--wait"]);
+    cluster.text(root, &["runs", "trigger", SCENARIO, "--wait"]);
     signal("-CONT");
 
     // An invitation for agents is not enough to become a member, and nobody can take the place of another machine.
-    let token = cluster.text(root, &["cluster", "token", "--agent"]);
+    let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
     let attempt = |name, arguments: &[&str]| errors(&cluster.attempt(root, name, arguments));
     assert!(
         attempt(
@@ -258,7 +271,10 @@ fn three_members_survive_the_loss_of_any_one() {
         )
         .contains("only run scenarios")
     );
-    assert!(attempt("four", &["agent", "--join", token.trim()]).contains("already has a machine"));
+    assert!(
+        attempt("four", &["cluster", "agent", "--join", token.trim()])
+            .contains("already has a machine")
+    );
     cluster.text(root, &["cluster", "remove", "three"]);
     // The certificates of removed machines are worth nothing.
     cluster.kill("three");
@@ -358,7 +374,7 @@ fn the_data_of_one_herd_must_lie_apart() {
 #[test]
 fn without_a_cluster_commands_say_how_to_start_one() {
     let home = tempfile::tempdir().unwrap();
-    let output = runi(home.path()).arg("ps").output().unwrap();
+    let output = runi(home.path()).args(["runs", "ps"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(errors(&output).contains("`runi up` starts one"));
 }
@@ -368,18 +384,18 @@ fn a_revoked_invitation_lets_nobody_join_and_a_new_leader_lists_missing_machines
     let space = Space::empty();
     let root = space.root();
     let mut cluster = Cluster::start(root);
-    let token = cluster.text(root, &["cluster", "token", "--agent"]);
+    let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
     let join = ["cluster", "join", "--agent", token.trim()];
     assert!(cluster.attempt(root, "early", &join).status.success());
     cluster.add_account(root, "ada");
     cluster.expect(
         "ada",
         root,
-        &["cluster", "token", "--revoke"],
+        &["cluster", "join-token", "--revoke"],
         1,
         "only administrators",
     );
-    cluster.text(root, &["cluster", "token", "--revoke"]);
+    cluster.text(root, &["cluster", "join-token", "--revoke"]);
     let refused = cluster.attempt(root, "late", &join);
     assert!(
         !refused.status.success() && errors(&refused).contains("was revoked"),

@@ -24,11 +24,12 @@ impl Cluster {
     }
 
     pub(super) fn add_agent(&mut self, name: &'static str, data: &Path) {
-        let token = self.text(data, &["cluster", "token", "--agent"]);
+        let token = self.text(data, &["cluster", "join-token", "--agent"]);
         self.add(
             name,
             data,
             &[
+                "cluster",
                 "agent",
                 "--join",
                 token.trim(),
@@ -48,7 +49,7 @@ fn a_run_outlives_a_long_time_without_a_leader() {
     let root = space.root();
     let mut cluster = Cluster::new();
     cluster.add_member("one", patience, &[]);
-    let token = cluster.text(root, &["cluster", "token"]);
+    let token = cluster.text(root, &["cluster", "join-token"]);
     cluster.add_member("two", patience, &["--join", token.trim()]);
     cluster.add_agent("agent", root);
     cluster.text(root, &["apply"]);
@@ -72,7 +73,7 @@ fn a_run_outlives_a_long_time_without_a_leader() {
     let record: Value = serde_json::from_str(run["record"].as_str().unwrap()).unwrap();
     assert_eq!(record["status"], "succeeded");
     // What it has printed meanwhile is not lost.
-    let log = cluster.text(root, &["logs", "copy"]);
+    let log = cluster.text(root, &["runs", "logs", "copy"]);
     assert!(log.contains("wrote out/rows: 2 rows"), "{log}");
     assert_eq!(space.table("out/rows").len(), 2);
 }
@@ -108,7 +109,7 @@ fn the_run_of_a_lost_agent_is_done_again_with_the_result_of_one() {
         run["state"] == "SUCCEEDED" && run["agent"] == "third",
         "{run}"
     );
-    let why = cluster.text(root, &["why", "copy"]);
+    let why = cluster.text(root, &["runs", "why", "copy"]);
     assert!(
         why.contains("the agent `first` is lost") && why.contains("the agent `second` is lost"),
         "{why}"
@@ -131,9 +132,13 @@ fn an_agent_does_not_wait_for_a_member_that_stands_still() {
         cluster.own_credentials().address,
     ];
     runi_cluster::remember_members(&cluster.state("agent"), &addresses).unwrap();
-    cluster.add("agent", root, &["agent", "--data", root.to_str().unwrap()]);
+    cluster.add(
+        "agent",
+        root,
+        &["cluster", "agent", "--data", root.to_str().unwrap()],
+    );
     cluster.text(root, &["apply"]);
-    cluster.wait_for(root, &["ps"], |text| text.contains("succeeded"));
+    cluster.wait_for(root, &["runs", "ps"], |text| text.contains("succeeded"));
 }
 
 #[test]

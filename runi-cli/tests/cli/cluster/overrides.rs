@@ -1,4 +1,4 @@
-//! `runi config`: other values for variables and limits.
+//! `runi cluster config`: other values for variables and limits.
 
 use super::Cluster;
 use super::tokens::two_herds;
@@ -42,25 +42,27 @@ fn an_override_reaches_the_runs_until_it_ends() {
         cluster.expect(
             who,
             root,
-            &["config", "set", name, value, "--until", &until],
+            &["cluster", "config", "set", name, value, "--until", &until],
             code,
             part,
         )
     };
     let rows = || {
-        cluster.text(root, &["trigger", "ours", "--wait"]);
+        cluster.text(root, &["runs", "trigger", "ours", "--wait"]);
         space.text("out/ours.csv")
     };
 
     cluster.says(
         root,
-        &["config", "set", "least", "many", "--until", &until],
+        &[
+            "cluster", "config", "set", "least", "many", "--until", &until,
+        ],
         2,
         "which has the type `int64`",
     );
     cluster.says(
         root,
-        &["config", "set", "lest", "2", "--until", &until],
+        &["cluster", "config", "set", "lest", "2", "--until", &until],
         2,
         "the workspace has `least`, `place`, `result`",
     );
@@ -81,7 +83,15 @@ fn an_override_reaches_the_runs_until_it_ends() {
     set("rita", "least", "6", 1, "`apply:scenarios`");
     cluster.says(
         root,
-        &["config", "set", "least", "6", "--until", "2020-01-01"],
+        &[
+            "cluster",
+            "config",
+            "set",
+            "least",
+            "6",
+            "--until",
+            "2020-01-01",
+        ],
         2,
         "in the future",
     );
@@ -90,7 +100,12 @@ fn an_override_reaches_the_runs_until_it_ends() {
     set("dev", "least", "6", 0, "Set");
     set("dev", "ours.memory", "700MiB", 0, "Set");
     assert_eq!(rows(), "id\n6\n");
-    cluster.says(root, &["why", "ours"], 0, "gets `least` = `6` until");
+    cluster.says(
+        root,
+        &["runs", "why", "ours"],
+        0,
+        "gets `least` = `6` until",
+    );
     cluster.says(
         root,
         &["runs", "--cluster", "--format", "json"],
@@ -105,13 +120,13 @@ fn an_override_reaches_the_runs_until_it_ends() {
     );
     cluster.says(
         root,
-        &["audit"],
+        &["cluster", "audit"],
         0,
         "`dev` set an override for `team` in `dev`: `least` = `6` until",
     );
     assert!(
         !cluster
-            .run_as("ada", root, &["config", "list"])
+            .run_as("ada", root, &["cluster", "config", "list"])
             .1
             .contains("least")
     );
@@ -135,14 +150,14 @@ fn an_override_reaches_the_runs_until_it_ends() {
     cluster.expect(
         "rita",
         root,
-        &["config", "unset", "least"],
+        &["cluster", "config", "unset", "least"],
         1,
         "`apply:scenarios`",
     );
     cluster.expect(
         "dev",
         root,
-        &["config", "unset", "least"],
+        &["cluster", "config", "unset", "least"],
         0,
         "Removed the override",
     );
@@ -152,6 +167,7 @@ fn an_override_reaches_the_runs_until_it_ends() {
             .run(
                 root,
                 &[
+                    "cluster",
                     "config",
                     "set",
                     "place",
@@ -164,7 +180,9 @@ fn an_override_reaches_the_runs_until_it_ends() {
             .success()
     };
     assert!([2, 10, 60].into_iter().any(ends_in));
-    cluster.wait_for(root, &["config", "list"], |text| !text.contains("place"));
+    cluster.wait_for(root, &["cluster", "config", "list"], |text| {
+        !text.contains("place")
+    });
     assert_eq!(rows(), "id\n1\n");
 }
 
@@ -201,10 +219,14 @@ Scenario: daily
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
     let (until, later) = (in_seconds(3600), in_seconds(7200));
-    cluster.text(root, &["config", "set", "a", "two", "--until", &until]);
+    cluster.text(
+        root,
+        &["cluster", "config", "set", "a", "two", "--until", &until],
+    );
     cluster.text(
         root,
         &[
+            "runs",
             "trigger",
             "daily",
             "--start",
@@ -219,20 +241,23 @@ Scenario: daily
     // With `b` alone, `reader` would read from `writer`.
     cluster.says(
         root,
-        &["config", "set", "b", "two", "--until", &later],
+        &["cluster", "config", "set", "b", "two", "--until", &later],
         1,
         "a run could get only `b`",
     );
-    cluster.text(root, &["config", "set", "b", "two", "--until", &until]);
+    cluster.text(
+        root,
+        &["cluster", "config", "set", "b", "two", "--until", &until],
+    );
     cluster.says(
         root,
-        &["config", "unset", "a"],
+        &["cluster", "config", "unset", "a"],
         1,
         "a run could get only `b`",
     );
     ["b", "a"]
         .iter()
-        .for_each(|name| drop(cluster.text(root, &["config", "unset", name])));
+        .for_each(|name| drop(cluster.text(root, &["cluster", "config", "unset", name])));
 }
 
 #[test]
@@ -259,7 +284,7 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
             .unwrap()
     };
     let listed = || {
-        let dataset = &json(&["catalog", "--herd", "team"])[0];
+        let dataset = &json(&["cluster", "catalog", "--herd", "team"])[0];
         format!(
             "{} {}",
             dataset["place"].as_str().unwrap(),
@@ -267,13 +292,13 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
         )
     };
     let runs = |dataset: &str| {
-        json(&["catalog", dataset])["runs"]
+        json(&["cluster", "catalog", dataset])["runs"]
             .as_array()
             .unwrap()
             .len()
     };
     let input = |place: &str| {
-        json(&["catalog", place])["details"]["upstream"][0]
+        json(&["cluster", "catalog", place])["details"]["upstream"][0]
             .as_str()
             .unwrap()
             .to_owned()
@@ -281,8 +306,13 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
     let until = in_seconds(3600);
 
     // The output stays where it is, so both runs count for it.
-    cluster.text(root, &["config", "set", "from", "spare", "--until", &until]);
-    cluster.text(root, &["trigger", "ours", "--wait"]);
+    cluster.text(
+        root,
+        &[
+            "cluster", "config", "set", "from", "spare", "--until", &until,
+        ],
+    );
+    cluster.text(root, &["runs", "trigger", "ours", "--wait"]);
     assert_eq!(
         (
             listed().as_str(),
@@ -292,10 +322,13 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
         ("out/ours.csv 2", 2, 1)
     );
 
-    cluster.text(root, &["config", "set", "to", "moved", "--until", &until]);
+    cluster.text(
+        root,
+        &["cluster", "config", "set", "to", "moved", "--until", &until],
+    );
     assert_eq!(listed(), "out/moved.csv null");
     space.write("spare/rows.csv", "id\n5\n6\n7\n");
-    cluster.text(root, &["trigger", "ours", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "ours", "--wait"]);
     assert_eq!(
         (
             listed().as_str(),
@@ -320,7 +353,7 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
     std::fs::remove_file(space.path("spare/rows.csv")).unwrap();
     assert!(
         !cluster
-            .run(root, &["trigger", "ours", "--wait"])
+            .run(root, &["runs", "trigger", "ours", "--wait"])
             .status
             .success()
     );
@@ -329,7 +362,7 @@ fn the_catalog_credits_a_run_to_the_places_that_it_has_used() {
     // The declared places know nothing of the runs that went elsewhere.
     ["to", "from"]
         .iter()
-        .for_each(|name| drop(cluster.text(root, &["config", "unset", name])));
+        .for_each(|name| drop(cluster.text(root, &["cluster", "config", "unset", name])));
     assert_eq!(
         (
             listed().as_str(),
@@ -364,8 +397,10 @@ fn an_input_that_an_override_drops_gets_no_run_and_idle_runs_change_only_a_failu
     cluster.text(root, &["apply", "--wait"]);
     cluster.add_account(root, "rita");
     let json = |dataset: &str| -> Value {
-        serde_json::from_str(&cluster.text(root, &["catalog", dataset, "--format", "json"]))
-            .unwrap()
+        serde_json::from_str(
+            &cluster.text(root, &["cluster", "catalog", dataset, "--format", "json"]),
+        )
+        .unwrap()
     };
     let input = json("out/first.csv")["details"]["upstream"][0]
         .as_str()
@@ -375,6 +410,7 @@ fn an_input_that_an_override_drops_gets_no_run_and_idle_runs_change_only_a_failu
     cluster.text(
         root,
         &[
+            "cluster",
             "config",
             "set",
             "from",
@@ -383,7 +419,7 @@ fn an_input_that_an_override_drops_gets_no_run_and_idle_runs_change_only_a_failu
             &in_seconds(3600),
         ],
     );
-    cluster.text(root, &["trigger", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "--wait"]);
     assert!(
         cluster
             .page("rita", "quarantine.html")
@@ -393,13 +429,13 @@ fn an_input_that_an_override_drops_gets_no_run_and_idle_runs_change_only_a_failu
     space.write("spare/bad.csv", "id\nfour\n");
     assert!(
         !cluster
-            .run(root, &["trigger", "load", "--wait"])
+            .run(root, &["runs", "trigger", "load", "--wait"])
             .status
             .success()
     );
-    cluster.text(root, &["config", "unset", "from"]);
+    cluster.text(root, &["cluster", "config", "unset", "from"]);
     assert_eq!(json(&input)["runs"].as_array().unwrap().len(), 1);
     assert!(cluster.page("rita", "").1.contains("<b>1</b> Failed"));
-    cluster.text(root, &["trigger", "load", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "load", "--wait"]);
     assert!(!cluster.page("rita", "").1.contains("<b>1</b> Failed"));
 }

@@ -40,7 +40,7 @@ fn a_taint_keeps_runs_away_until_their_herd_tolerates_it() {
         status.contains("gpu")
     });
     cluster.text(root, &["apply"]);
-    cluster.wait_for(root, &["ps"], |text| {
+    cluster.wait_for(root, &["runs", "ps"], |text| {
         text.contains("without the taint `gpu`")
     });
     assert!(!space.exists("out/copy.csv"));
@@ -50,9 +50,9 @@ fn a_taint_keeps_runs_away_until_their_herd_tolerates_it() {
         "name = \"team\"\n[isolation]\ntolerates = [\"gpu\"]\n",
     );
     cluster.text(root, &["apply"]);
-    cluster.wait_for(root, &["ps"], |text| text.contains("succeeded"));
+    cluster.wait_for(root, &["runs", "ps"], |text| text.contains("succeeded"));
     // Each decision is explained with the herd as it was then.
-    let why = cluster.text(root, &["why", "copy"]);
+    let why = cluster.text(root, &["runs", "why", "copy"]);
     let (before, after) = why.split_once("runs on `one`").unwrap();
     assert!(
         before.contains("`one` has the taint `gpu`") && after.contains("`one` has room"),
@@ -72,11 +72,12 @@ fn decisions_are_repeated_with_what_was_known_then() {
     );
     let root = space.root();
     let mut cluster = Cluster::start(root);
-    let token = cluster.text(root, &["cluster", "token", "--agent"]);
+    let token = cluster.text(root, &["cluster", "join-token", "--agent"]);
     cluster.add(
         "two",
         root,
         &[
+            "cluster",
             "agent",
             "--join",
             token.trim(),
@@ -92,7 +93,7 @@ fn decisions_are_repeated_with_what_was_known_then() {
     // The second run has to wait only because the first one starts in the same round.
     cluster.text(root, &["apply", "--wait"]);
     let why = |cluster: &Cluster| {
-        let output = cluster.run(root, &["why", "second"]);
+        let output = cluster.run(root, &["runs", "why", "second"]);
         assert!(
             output.status.success() && !errors(&output).contains("this version of Runi decides"),
             "{}",

@@ -85,9 +85,12 @@ impl Cluster {
 
     /// The last run of the only scenario, if it has ended. `None` also while the cluster has no leader.
     pub(super) fn ended_run(&self, directory: &Path) -> Option<Value> {
-        let listed: Value =
-            serde_json::from_slice(&self.run(directory, &["ps", "--format", "json"]).stdout)
-                .ok()?;
+        let listed: Value = serde_json::from_slice(
+            &self
+                .run(directory, &["runs", "ps", "--format", "json"])
+                .stdout,
+        )
+        .ok()?;
         Some(listed[0]["lastRun"].clone()).filter(|run| run["ended"].is_string())
     }
 }

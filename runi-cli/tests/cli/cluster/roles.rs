@@ -33,24 +33,27 @@ fn a_role_permits_only_its_verbs_and_kinds() {
             .collect::<Vec<_>>()
             .join(" ")
     };
-    assert_eq!(who(&["ps"], "ours"), "rita vic gus dev kim");
-    assert_eq!(who(&["ps"], "theirs"), "");
-    assert_eq!(who(&["logs", "ours"], ""), "rita dev");
-    assert_eq!(who(&["secret", "list"], "spare"), "rita gus dev");
-    assert_eq!(who(&["secret", "remove", "team/spare"], ""), "");
+    assert_eq!(who(&["runs", "ps"], "ours"), "rita vic gus dev kim");
+    assert_eq!(who(&["runs", "ps"], "theirs"), "");
+    assert_eq!(who(&["runs", "logs", "ours"], ""), "rita dev");
+    assert_eq!(who(&["cluster", "secret", "list"], "spare"), "rita gus dev");
+    assert_eq!(who(&["cluster", "secret", "remove", "team/spare"], ""), "");
     assert_eq!(
-        who(&["audit", "--herd", "team"], "refused to read logs"),
+        who(
+            &["cluster", "audit", "--herd", "team"],
+            "refused to read logs"
+        ),
         "aud"
     );
-    assert_eq!(who(&["trigger", "ours"], ""), "dev");
+    assert_eq!(who(&["runs", "trigger", "ours"], ""), "dev");
     cluster.expect(
         "dev",
         root,
-        &["cancel", "ours"],
+        &["runs", "cancel", "ours"],
         1,
         "that can `cancel:runs`, only `developer`",
     );
-    cluster.expect("gus", root, &["cancel", "ours"], 0, "");
+    cluster.expect("gus", root, &["runs", "cancel", "ours"], 0, "");
 
     space.replace("features/all.dsl", "out/ours.csv", "out/new.csv");
     cluster.expect("kim", root, &["apply"], 1, "`apply:scenarios`");
@@ -60,7 +63,7 @@ fn a_role_permits_only_its_verbs_and_kinds() {
     cluster.expect(
         "dev",
         root,
-        &["auth", "can-i", "run", "team"],
+        &["cluster", "auth", "can-i", "run", "team"],
         1,
         "no: `dev` has no role of the herd `team` that can `cancel:runs`",
     );
@@ -68,14 +71,14 @@ fn a_role_permits_only_its_verbs_and_kinds() {
     cluster.expect(
         "dev",
         root,
-        &["auth", "can-i", "run", "team"],
+        &["cluster", "auth", "can-i", "run", "team"],
         0,
         "yes: `dev` has the role `developer`",
     );
     cluster.expect(
         "dev",
         root,
-        &["auth", "can-i", "cancel", "team"],
+        &["cluster", "auth", "can-i", "cancel", "team"],
         2,
         "write `cancel:runs`",
     );

@@ -27,7 +27,7 @@ fn a_workspace_runs_on_a_cluster() {
     assert_eq!(local.text("out/gold/notional_by_symbol.csv"), gold);
 
     let listed: Value =
-        serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
+        serde_json::from_str(&cluster.text(root, &["runs", "ps", "--format", "json"])).unwrap();
     let states: Vec<&str> = listed
         .as_array()
         .unwrap()
@@ -43,12 +43,12 @@ fn a_workspace_runs_on_a_cluster() {
     );
     assert!(
         cluster
-            .text(root, &["logs", SCENARIO])
+            .text(root, &["runs", "logs", SCENARIO])
             .contains("the artifact")
     );
     assert!(
         cluster
-            .text(root, &["why", SCENARIO])
+            .text(root, &["runs", "why", SCENARIO])
             .contains("waits for `validate-and-enrich-trades`")
     );
 
@@ -58,7 +58,7 @@ fn a_workspace_runs_on_a_cluster() {
     assert!(errors(&cluster.run(root, &["apply"])).contains("Started 0 runs"));
     assert!(
         cluster
-            .text(root, &["trigger", SCENARIO, "--wait"])
+            .text(root, &["runs", "trigger", SCENARIO, "--wait"])
             .is_empty()
     );
     assert_eq!(
@@ -107,7 +107,7 @@ fn a_plan_names_changes_and_is_refused_when_it_is_stale() {
         errors(&refused)
     );
     cluster.text(root, &["apply", "--remove", "--wait"]);
-    assert!(!cluster.text(root, &["ps"]).contains(SCENARIO));
+    assert!(!cluster.text(root, &["runs", "ps"]).contains(SCENARIO));
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn secrets_come_from_the_cluster_and_stay_in_memory() {
     let root = space.root();
     let cluster = Cluster::start(root);
     let mut set = cluster
-        .command(root, &["secret", "set", "finance/mask-key"])
+        .command(root, &["cluster", "secret", "set", "finance/mask-key"])
         .stdin(Stdio::piped())
         .spawn()
         .unwrap();
@@ -130,14 +130,18 @@ fn secrets_come_from_the_cluster_and_stay_in_memory() {
     cluster.text(root, &["apply", "--wait"]);
     assert!(
         cluster
-            .text(root, &["why", "validate-and-enrich-trades"])
+            .text(root, &["runs", "why", "validate-and-enrich-trades"])
             .contains("gets `secret://finance/mask-key`")
     );
-    assert!(cluster.text(root, &["secret", "list"]).contains("mask-key"));
-    let rotated = cluster.run(root, &["secret", "rotate", "finance/mask-key"]);
+    assert!(
+        cluster
+            .text(root, &["cluster", "secret", "list"])
+            .contains("mask-key")
+    );
+    let rotated = cluster.run(root, &["cluster", "secret", "rotate", "finance/mask-key"]);
     assert!(
         rotated.status.code() == Some(1)
-            && errors(&rotated).contains("runi secret set finance/mask-key"),
+            && errors(&rotated).contains("runi cluster secret set finance/mask-key"),
         "{}",
         errors(&rotated)
     );
@@ -170,7 +174,7 @@ fn a_failed_run_stops_those_that_read_its_output() {
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
     std::fs::remove_file(space.path("data/instruments.csv")).unwrap();
-    let failed = cluster.run(root, &["trigger", "--wait"]);
+    let failed = cluster.run(root, &["runs", "trigger", "--wait"]);
     let text = errors(&failed);
     assert!(
         failed.status.code() == Some(1)
@@ -178,7 +182,9 @@ fn a_failed_run_stops_those_that_read_its_output() {
             && text.contains("Skipped"),
         "{text}"
     );
-    assert!(errors(&cluster.run(root, &["cancel", SCENARIO])).contains("had already skipped"));
+    assert!(
+        errors(&cluster.run(root, &["runs", "cancel", SCENARIO])).contains("had already skipped")
+    );
 }
 
 #[test]
@@ -187,7 +193,7 @@ fn a_run_survives_a_restart_of_its_machine_and_is_cancelled() {
     let root = space.root();
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
-    cluster.wait_for(root, &["ps"], |text| text.contains("running"));
+    cluster.wait_for(root, &["runs", "ps"], |text| text.contains("running"));
     let mut machine = cluster.machines.remove("one").unwrap();
     assert!(
         Command::new("kill")
@@ -198,12 +204,12 @@ fn a_run_survives_a_restart_of_its_machine_and_is_cancelled() {
     );
     assert!(machine.wait().unwrap().success());
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
-    cluster.wait_for(root, &["why", "copy-rows"], |text| {
+    cluster.wait_for(root, &["runs", "why", "copy-rows"], |text| {
         text.contains("will run again")
     });
-    cluster.wait_for(root, &["ps"], |text| text.contains("running"));
-    cluster.text(root, &["cancel", "copy-rows"]);
-    cluster.wait_for(root, &["ps"], |text| text.contains("cancelled"));
+    cluster.wait_for(root, &["runs", "ps"], |text| text.contains("running"));
+    cluster.text(root, &["runs", "cancel", "copy-rows"]);
+    cluster.wait_for(root, &["runs", "ps"], |text| text.contains("cancelled"));
     assert!(!space.exists("out/rows.csv"));
 }
 
@@ -220,6 +226,7 @@ fn roles_decide_who_may_do_what() {
         cluster.text(
             root,
             &[
+                "cluster",
                 "auth",
                 "add",
                 name,
@@ -245,27 +252,35 @@ fn roles_decide_who_may_do_what() {
             ),
         )
     };
-    assert_eq!(run_as("ada", &["trigger", SCENARIO, "--wait"]).0, 0);
-    assert_eq!(run_as("bob", &["trigger", SCENARIO]).0, 1);
+    assert_eq!(run_as("ada", &["runs", "trigger", SCENARIO, "--wait"]).0, 0);
+    assert_eq!(run_as("bob", &["runs", "trigger", SCENARIO]).0, 1);
     assert!(
-        run_as("bob", &["ps"]).1.contains(SCENARIO) && !run_as("eve", &["ps"]).1.contains(SCENARIO)
+        run_as("bob", &["runs", "ps"]).1.contains(SCENARIO)
+            && !run_as("eve", &["runs", "ps"]).1.contains(SCENARIO)
     );
-    assert!(run_as("bob", &["logs", SCENARIO]).0 == 0 && run_as("eve", &["logs", SCENARIO]).0 == 2);
     assert!(
-        run_as("eve", &["auth", "can-i", "read", "finance"])
+        run_as("bob", &["runs", "logs", SCENARIO]).0 == 0
+            && run_as("eve", &["runs", "logs", SCENARIO]).0 == 2
+    );
+    assert!(
+        run_as("eve", &["cluster", "auth", "can-i", "read", "finance"])
             .1
             .starts_with("no: `eve` has no role")
     );
-    for hidden in [&["plan"][..], &["apply"], &["rollback", "--list"]] {
+    for hidden in [
+        &["plan"][..],
+        &["apply"],
+        &["cluster", "rollback", "--list"],
+    ] {
         let (code, text) = run_as("eve", hidden);
         assert!(code == 1 && text.contains("no role"), "{hidden:?}: {text}");
     }
     for forbidden in [
-        &["auth", "list"][..],
-        &["audit"],
-        &["cluster", "token"],
+        &["cluster", "auth", "list"][..],
+        &["cluster", "audit"],
+        &["cluster", "join-token"],
         &["cluster", "remove", "one"],
-        &["secret", "remove", "finance/x"],
+        &["cluster", "secret", "remove", "finance/x"],
     ] {
         let (code, text) = run_as("ada", forbidden);
         assert!(
@@ -279,12 +294,13 @@ fn roles_decide_who_may_do_what() {
     let (code, text) = run_as("ada", &["apply", "--wait"]);
     assert_eq!(code, 0, "{text}");
 
-    cluster.text(root, &["auth", "remove", "ada"]);
-    assert_eq!(run_as("ada", &["ps"]).0, 4);
+    cluster.text(root, &["cluster", "auth", "remove", "ada"]);
+    assert_eq!(run_as("ada", &["runs", "ps"]).0, 4);
     // Somebody else with the same name does not bring the token back.
     cluster.text(
         root,
         &[
+            "cluster",
             "auth",
             "add",
             "ada",
@@ -292,8 +308,8 @@ fn roles_decide_who_may_do_what() {
             accounts.path().join("new").to_str().unwrap(),
         ],
     );
-    assert_eq!(run_as("ada", &["ps"]).0, 4);
-    let log = cluster.run(root, &["audit"]);
+    assert_eq!(run_as("ada", &["runs", "ps"]).0, 4);
+    let log = cluster.run(root, &["cluster", "audit"]);
     let text = String::from_utf8_lossy(&log.stdout);
     assert!(
         log.status.success()
@@ -385,9 +401,11 @@ fn important_runs_start_first_and_do_not_wait_for_what_does_not_fit() {
     space.replace("features/all.dsl", "memory=600MiB", "memory=500MiB");
     cluster.text(root, &["apply"]);
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-    cluster.wait_for(root, &["ps"], |text| text.matches("succeeded").count() == 3);
+    cluster.wait_for(root, &["runs", "ps"], |text| {
+        text.matches("succeeded").count() == 3
+    });
     let listed: Value =
-        serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
+        serde_json::from_str(&cluster.text(root, &["runs", "ps", "--format", "json"])).unwrap();
     let mut runs: Vec<(&str, &str)> = listed
         .as_array()
         .unwrap()
@@ -428,6 +446,7 @@ fn whoever_was_removed_hears_nothing_more() {
     cluster.text(
         root,
         &[
+            "cluster",
             "auth",
             "add",
             "ada",
@@ -436,8 +455,8 @@ fn whoever_was_removed_hears_nothing_more() {
             file.to_str().unwrap(),
         ],
     );
-    cluster.wait_for(root, &["ps"], |text| text.contains("running"));
-    let mut follow = cluster.command(root, &["logs", "copy-rows", "--follow"]);
+    cluster.wait_for(root, &["runs", "ps"], |text| text.contains("running"));
+    let mut follow = cluster.command(root, &["runs", "logs", "copy-rows", "--follow"]);
     let mut follow = follow
         .env("RUNI_CLUSTER", &file)
         .stdout(Stdio::piped())
@@ -450,14 +469,14 @@ fn whoever_was_removed_hears_nothing_more() {
         .unwrap()
         .read_exact(&mut [0])
         .unwrap();
-    cluster.text(root, &["auth", "remove", "ada"]);
+    cluster.text(root, &["cluster", "auth", "remove", "ada"]);
     let ended = follow.wait_with_output().unwrap();
     assert!(
         !ended.status.success() && errors(&ended).contains("was revoked"),
         "{}",
         errors(&ended)
     );
-    cluster.text(root, &["cancel", "copy-rows"]);
+    cluster.text(root, &["runs", "cancel", "copy-rows"]);
 }
 
 #[test]
@@ -582,11 +601,11 @@ fn an_artifact_that_was_changed_after_apply_does_not_run() {
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
     assert!(
         !cluster
-            .run(root, &["trigger", SCENARIO, "--wait"])
+            .run(root, &["runs", "trigger", SCENARIO, "--wait"])
             .status
             .success()
     );
-    let log = cluster.text(root, &["logs", SCENARIO]);
+    let log = cluster.text(root, &["runs", "logs", SCENARIO]);
     assert!(
         log.contains("E1103") && log.contains("sbom.cdx.json") && !space.exists(output),
         "{log}"
@@ -604,12 +623,12 @@ fn each_list_is_also_json() {
     assert_eq!(json("plan")["actions"][0]["scenario"], "copy-rows");
     cluster.text(space.root(), &["apply", "--wait"]);
     cluster.store_secret(space.root(), "rows/key");
-    assert_eq!(json("why copy-rows")["run"]["scenario"], "copy-rows");
-    assert_eq!(json("secret list")[0]["name"], "key");
+    assert_eq!(json("runs why copy-rows")["run"]["scenario"], "copy-rows");
+    assert_eq!(json("cluster secret list")[0]["name"], "key");
     assert_eq!(json("cluster status")["members"][0]["leader"], true);
     assert_eq!(
-        json("auth list")[0]["name"],
-        json("auth tokens")[0]["account"]
+        json("cluster auth list")[0]["name"],
+        json("cluster auth tokens")[0]["account"]
     );
 }
 
@@ -645,6 +664,6 @@ fn a_reader_adds_no_rows_again_when_its_writer_has_read_the_same() {
         ),
     );
     cluster.text(space.root(), &["apply", "--remove", "--wait"]);
-    cluster.text(space.root(), &["trigger", "--wait"]);
+    cluster.text(space.root(), &["runs", "trigger", "--wait"]);
     assert_eq!(space.table("out/all").len(), 2);
 }

@@ -123,9 +123,11 @@ impl Cluster {
 
     /// Waits until a schedule has this time next.
     fn wait_for_next(&self, root: &Path, time: &str) {
-        self.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| {
-            list(text).iter().any(|schedule| schedule["next"] == time)
-        });
+        self.wait_for(
+            root,
+            &["runs", "ps", "--schedules", "--format", "json"],
+            |text| list(text).iter().any(|schedule| schedule["next"] == time),
+        );
     }
 }
 
@@ -184,10 +186,12 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         std::fs::remove_file(space.path(&file)).unwrap();
         set(4, 9);
         cluster.wait_for(root, &["runs", "--cluster"], |runs| runs.contains("failed"));
-        cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| {
-            text.matches("lateSeconds").count() == 1
-        });
-        let late = cluster.run(root, &["ps", "--late", "--format", "json"]);
+        cluster.wait_for(
+            root,
+            &["runs", "ps", "--schedules", "--format", "json"],
+            |text| text.matches("lateSeconds").count() == 1,
+        );
+        let late = cluster.run(root, &["runs", "ps", "--late", "--format", "json"]);
         let (code, late) = (
             late.status.code(),
             list(&String::from_utf8_lossy(&late.stdout)),
@@ -206,14 +210,23 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         space.write(&file, rows);
         cluster.text(
             root,
-            &["trigger", "load", "--start", &day[3].to_string(), "--wait"],
+            &[
+                "runs",
+                "trigger",
+                "load",
+                "--start",
+                &day[3].to_string(),
+                "--wait",
+            ],
         );
-        cluster.wait_for(root, &["ps", "--schedules", "--format", "json"], |text| {
-            !text.contains("lateSeconds")
-        });
+        cluster.wait_for(
+            root,
+            &["runs", "ps", "--schedules", "--format", "json"],
+            |text| !text.contains("lateSeconds"),
+        );
 
         // Another time alone runs nothing, and a pause stays.
-        cluster.text(root, &["pause", "load"]);
+        cluster.text(root, &["runs", "pause", "load"]);
         space.replace("features/days.dsl", "0 6 * * *", "0 7 * * *");
         let applied = cluster.run(root, &["apply"]);
         assert_eq!(
@@ -223,14 +236,14 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         assert!(
             errors(&applied).contains("0 runs")
                 && cluster
-                    .text(root, &["ps", "--schedules"])
+                    .text(root, &["runs", "ps", "--schedules"])
                     .contains("paused by"),
             "{}",
             errors(&applied)
         );
         cluster.wait_for_next(root, &format!("{}T07:00:00Z", day[5]));
         set(5, 12);
-        cluster.text(root, &["resume", "load"]);
+        cluster.text(root, &["runs", "resume", "load"]);
         set(6, 7);
         cluster.wait_for_row(&space, &day[5].to_string());
         let total = space.text("out/total.csv");
@@ -257,7 +270,11 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     let backfill = |more: &[&str]| {
         cluster.text(
             root,
-            &[&["trigger", "--start", &one, "--end", &two, "--wait"], more].concat(),
+            &[
+                &["runs", "trigger", "--start", &one, "--end", &two, "--wait"],
+                more,
+            ]
+            .concat(),
         )
     };
     backfill(&["load"]);
@@ -282,7 +299,7 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     cluster.text(
         root,
         &[
-            "trigger", "load+", "--start", &one, "--end", &one, "--again", "--wait",
+            "runs", "trigger", "load+", "--start", &one, "--end", &one, "--rerun", "--wait",
         ],
     );
     let (day, total) = (
@@ -307,7 +324,7 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
         ),
         (&["load", "--start", "1990-01-01"], "more than 1000 runs"),
     ] {
-        let refused = cluster.run(root, &[&["trigger"], arguments].concat());
+        let refused = cluster.run(root, &[&["runs", "trigger"], arguments].concat());
         assert!(
             refused.status.code() == Some(2) && errors(&refused).contains(message),
             "{}",
@@ -319,13 +336,14 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     cluster.text(root, &["cluster", "drain", "one"]);
     cluster.text(
         root,
-        &["trigger", "by-hand", "--start", &one, "--end", &two],
+        &["runs", "trigger", "by-hand", "--start", &one, "--end", &two],
     );
     space.replace("features/days.dsl", "out/days/", "out/new/");
     cluster.text(root, &["apply"]);
     cluster.text(
         root,
         &[
+            "runs",
             "trigger",
             "load",
             "--start",
@@ -334,9 +352,9 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
             "2020-01-03",
         ],
     );
-    assert!(errors(&cluster.run(root, &["cancel", "load", "--all"])).contains("3 runs"));
+    assert!(errors(&cluster.run(root, &["runs", "cancel", "load", "--all"])).contains("3 runs"));
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
-    cluster.wait_for(root, &["ps"], |_| {
+    cluster.wait_for(root, &["runs", "ps"], |_| {
         space.exists(&format!("out/new/{one}.csv")) && space.exists(&format!("out/new/{two}.csv"))
     });
 
@@ -359,7 +377,7 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     );
     cluster.text(root, &["cluster", "drain", "one"]);
     cluster.text(root, &["apply"]);
-    cluster.text(root, &["cancel", "by-hand"]);
+    cluster.text(root, &["runs", "cancel", "by-hand"]);
     cluster.text(root, &["cluster", "drain", "one", "--undo"]);
     backfill(&["by-hand"]);
     assert!(cluster.text(root, &["plan"]).contains("! by-hand"));
@@ -370,28 +388,40 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
     cluster.expect(
         "rita",
         root,
-        &["pause", "copy"],
+        &["runs", "pause", "copy"],
         1,
         "that can `pause:schedules`",
     );
-    cluster.expect("gus", root, &["pause", "cpoy"], 2, "did you mean `copy`?");
-    cluster.expect("gus", root, &["pause", "copy"], 0, "");
-    cluster.expect("rita", root, &["ps", "--schedules"], 0, "paused by gus");
+    cluster.expect(
+        "gus",
+        root,
+        &["runs", "pause", "cpoy"],
+        2,
+        "did you mean `copy`?",
+    );
+    cluster.expect("gus", root, &["runs", "pause", "copy"], 0, "");
+    cluster.expect(
+        "rita",
+        root,
+        &["runs", "ps", "--schedules"],
+        0,
+        "paused by gus",
+    );
     cluster.expect(
         "eve",
         root,
-        &["ps", "--schedules"],
+        &["runs", "ps", "--schedules"],
         0,
         "no scenario that you may see",
     );
     cluster.expect(
         "eve",
         root,
-        &["resume", "copy"],
+        &["runs", "resume", "copy"],
         2,
-        "`runi ps --schedules` lists them",
+        "`runi runs ps --schedules` lists them",
     );
-    let audit = cluster.text(root, &["audit", "--herd", "team"]);
+    let audit = cluster.text(root, &["cluster", "audit", "--herd", "team"]);
     assert!(
         audit.contains("paused copy of `team`")
             && audit.contains(&format!("from {one} to {one} again")),

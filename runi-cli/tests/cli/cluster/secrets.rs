@@ -54,11 +54,15 @@ fn running(gate: &Gate, root: &Path) -> Cluster {
         cluster.start_machine(command, name, arguments);
     };
     start(&mut cluster, "one", MEMBER);
-    let token = cluster.text(root, &["cluster", "token", "--agent", "--herd", "team"]);
+    let token = cluster.text(
+        root,
+        &["cluster", "join-token", "--agent", "--herd", "team"],
+    );
     start(
         &mut cluster,
         "agent",
         &[
+            "cluster",
             "agent",
             "--join",
             token.trim(),
@@ -70,7 +74,7 @@ fn running(gate: &Gate, root: &Path) -> Cluster {
     fs::write(&value, CANARY).unwrap();
     assert!(
         cluster
-            .command(root, &["secret", "set", "team/key"])
+            .command(root, &["cluster", "secret", "set", "team/key"])
             .stdin(value.reopen().unwrap())
             .output()
             .unwrap()
@@ -128,14 +132,14 @@ fn no_process_log_or_file_shows_a_secret() {
     assert_eq!(run["state"], "SUCCEEDED", "{run}");
     assert!(
         cluster
-            .text(root, &["why", "copy"])
+            .text(root, &["runs", "why", "copy"])
             .contains("`agent` gets `secret://team/key`")
     );
     for command in [
-        &["logs", "copy"][..],
-        &["ps", "--format", "json"],
-        &["audit"],
-        &["secret", "list"],
+        &["runs", "logs", "copy"][..],
+        &["runs", "ps", "--format", "json"],
+        &["cluster", "audit"],
+        &["cluster", "secret", "list"],
     ] {
         assert_hidden(command[0], &cluster.text(root, command));
     }
@@ -180,7 +184,7 @@ fn another_herd_does_not_get_a_secret() {
     let cluster = running(&gate, root);
     cluster.add_account(root, "eve");
     let listed: Value =
-        serde_json::from_str(&cluster.text(root, &["ps", "--format", "json"])).unwrap();
+        serde_json::from_str(&cluster.text(root, &["runs", "ps", "--format", "json"])).unwrap();
     let victim = &listed[0]["lastRun"];
     cluster.text(rival.root(), &["apply"]);
     ask_with_commands(&cluster, &rival, victim["id"].as_str().unwrap());
@@ -198,27 +202,27 @@ fn ask_with_commands(cluster: &Cluster, rival: &Space, run: &str) {
         assert!(code != 0 && text.contains(reason), "{arguments:?}: {text}");
     };
     refused(
-        &["secret", "rotate", "team/key", "--force"],
+        &["cluster", "secret", "rotate", "team/key", "--force"],
         "no role of the herd `team`",
     );
     refused(
-        &["secret", "remove", "team/key"],
+        &["cluster", "secret", "remove", "team/key"],
         "no role of the herd `team`",
     );
-    refused(&["logs", run], "no run");
-    refused(&["why", run], "no run");
+    refused(&["runs", "logs", run], "no run");
+    refused(&["runs", "why", run], "no run");
     refused(&["cluster", "backup", "copy.backup"], "only administrators");
     refused(
-        &["cluster", "token", "--agent", "--herd", "team"],
+        &["cluster", "join-token", "--agent", "--herd", "team"],
         "only administrators",
     );
     for name in ["team/key", "rival/../team/key"] {
-        let mut set = cluster.command(rival.root(), &["secret", "set", name]);
+        let mut set = cluster.command(rival.root(), &["cluster", "secret", "set", name]);
         set.env("RUNI_CLUSTER", cluster.account("eve"))
             .stdin(fs::File::open(rival.path("Runi.toml")).unwrap());
         assert!(!set.output().unwrap().status.success(), "{name}");
     }
-    let (code, listed) = cluster.run_as("eve", rival.root(), &["secret", "list"]);
+    let (code, listed) = cluster.run_as("eve", rival.root(), &["cluster", "secret", "list"]);
     assert!(code == 0 && !listed.contains("team"), "{listed}");
 }
 
@@ -265,7 +269,10 @@ async fn next_start(orders: &mut Streaming<api::Order>) -> Option<api::Start> {
 /// Whoever has a machine of the other herd can make any call with its certificate.
 async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gate) {
     let invitation = cluster
-        .text(root, &["cluster", "token", "--agent", "--herd", "rival"])
+        .text(
+            root,
+            &["cluster", "join-token", "--agent", "--herd", "rival"],
+        )
         .trim()
         .parse()
         .unwrap();
@@ -385,8 +392,8 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
     // The next run does not go to it, although no other machine can take it.
     gate.open();
     cluster.text(root, &["cluster", "drain", "agent", "--wait"]);
-    cluster.text(root, &["trigger"]);
-    cluster.wait_for(root, &["why", "copy"], |why| {
+    cluster.text(root, &["runs", "trigger"]);
+    cluster.wait_for(root, &["runs", "why", "copy"], |why| {
         why.contains("waits for data of the herd `team`")
     });
     cluster.text(root, &["cluster", "remove", "thief"]);

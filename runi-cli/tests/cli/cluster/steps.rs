@@ -166,7 +166,7 @@ fn a_step_sees_nothing_and_ends_with_its_run() {
         "its step `Compare` has failed: the signal SIGKILL has killed it"
     );
 
-    cluster.text(root, &["trigger"]);
+    cluster.text(root, &["runs", "trigger"]);
     let [step, inner] = slices(&cluster);
     let outer = children_of(cluster.process("one"))
         .into_iter()
@@ -179,7 +179,7 @@ fn a_step_sees_nothing_and_ends_with_its_run() {
         "{run}"
     );
 
-    cluster.text(root, &["trigger"]);
+    cluster.text(root, &["runs", "trigger"]);
     let [step, _] = slices(&cluster);
     cluster.kill("one");
     eventually("the end of the step", || has_ended(step));

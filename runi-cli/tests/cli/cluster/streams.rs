@@ -88,7 +88,8 @@ impl Cluster {
     fn stream(&self, root: &Path, what: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
         eventually(what, || {
             let listed: Value =
-                serde_json::from_slice(&self.run(root, &["ps", "--format", "json"]).stdout).ok()?;
+                serde_json::from_slice(&self.run(root, &["runs", "ps", "--format", "json"]).stdout)
+                    .ok()?;
             Some(listed[0]["lastRun"].clone()).filter(&is_expected)
         })
     }
@@ -118,7 +119,7 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
     cluster.text(root, &["apply", "--remove"]);
     click(&space, 2);
     assert_eq!(written(&space, 1), "old 1");
-    cluster.wait_for(root, &["ps"], |text| {
+    cluster.wait_for(root, &["runs", "ps"], |text| {
         text.contains("lag 0, 1 held, 0 late, watermark 2020-01-01T00:02:00Z")
     });
     let first = cluster.stream(root, "the sum of the batches", |run| {
@@ -149,7 +150,8 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
     cluster.add_account(root, "rita");
     assert!(!cluster.page("rita", "").1.contains("<b>1</b> No run yet"));
     assert!(
-        errors(&cluster.run(root, &["cancel", "clicks"])).contains("`runi pause clicks` stops it")
+        errors(&cluster.run(root, &["runs", "cancel", "clicks"]))
+            .contains("`runi runs pause clicks` stops it")
     );
 
     // A slice would go on reading the file that it has found at its start.
@@ -177,7 +179,7 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
     );
     assert!(
         cluster
-            .text(root, &["cost", "--by", "scenario"])
+            .text(root, &["cluster", "cost", "--by", "scenario"])
             .contains("clicks")
     );
 
@@ -187,15 +189,15 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
     assert_eq!(written(&space, 3), "new 2");
     assert!(
         cluster
-            .text(root, &["why", second["id"].as_str().unwrap()])
+            .text(root, &["runs", "why", second["id"].as_str().unwrap()])
             .contains("stops, because a newer run replaces it")
     );
 
-    cluster.text(root, &["pause", "clicks"]);
-    cluster.wait_for(root, &["ps"], |text| text.contains("paused by"));
+    cluster.text(root, &["runs", "pause", "clicks"]);
+    cluster.wait_for(root, &["runs", "ps"], |text| text.contains("paused by"));
     space.replace("features/all.dsl", "@window(1m", "@window(30s");
     assert!(errors(&cluster.run(root, &["apply", "--wait"])).contains("Started 0 runs"));
-    cluster.text(root, &["resume", "clicks"]);
+    cluster.text(root, &["runs", "resume", "clicks"]);
     // The state does not fit the new window.
     let failed = cluster.stream(root, "failures", |run| {
         run["state"] == "FAILED" && run["following"]["failures"].as_u64() >= Some(1)
@@ -204,7 +206,7 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
         failed["following"]["lastError"]
             .as_str()
             .unwrap()
-            .contains("`runi trigger clicks --accept-gaps`"),
+            .contains("`runi runs trigger clicks --accept-gaps`"),
         "{failed}"
     );
     assert!(
@@ -222,7 +224,10 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
         "{page}"
     );
     assert_eq!(sum(&cluster.metrics(), &["runi_stream_following"]), 0.0);
-    cluster.text(root, &["trigger", "clicks", "--accept-gaps", "--wait"]);
+    cluster.text(
+        root,
+        &["runs", "trigger", "clicks", "--accept-gaps", "--wait"],
+    );
     click(&space, 5);
     assert_eq!(written(&space, 4), "new 2");
     assert_eq!(
@@ -239,7 +244,7 @@ fn a_stream_follows_through_versions_pauses_and_failures() {
     cluster.text(root, &["apply"]);
     cluster.stream(root, "its end", |run| run["ended"].is_string());
     click(&space, 6);
-    cluster.text(root, &["trigger", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "--wait"]);
     assert_eq!(written(&space, 5), "new 2");
     assert!(
         cluster
@@ -256,7 +261,7 @@ fn an_alert_of_a_later_batch_that_could_not_be_sent_is_shown() {
     let cluster = Cluster::start(space.root());
     cluster.text(space.root(), &["apply", "--wait"]);
     arrive(&space, "inbox/2.jsonl", "{\"id\":2}\n");
-    cluster.wait_for(space.root(), &["ps"], |text| {
+    cluster.wait_for(space.root(), &["runs", "ps"], |text| {
         text.contains("an alert could not be sent")
     });
 }
@@ -313,11 +318,12 @@ fn a_run_that_waits_for_a_stream_says_so_and_gets_its_turn() {
     let root = space.root();
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
-    cluster.wait_for(root, &["ps"], |text| {
+    cluster.wait_for(root, &["runs", "ps"], |text| {
         text.contains("the stream `clicks` keeps its room")
     });
     assert!(
-        !errors(&cluster.run(root, &["why", "reader"])).contains("this version of Runi decides")
+        !errors(&cluster.run(root, &["runs", "why", "reader"]))
+            .contains("this version of Runi decides")
     );
 
     // The leader dies, and comes back with shorter runs.
@@ -346,6 +352,7 @@ fn a_stream_stops_until_its_herd_has_a_budget_again() {
         cluster.text(
             root,
             &[
+                "cluster",
                 "cost",
                 "set-prices",
                 "--currency",
@@ -358,7 +365,7 @@ fn a_stream_stops_until_its_herd_has_a_budget_again() {
         )
     };
     let month = || {
-        cluster.json(root, &["cost", "--herd", "team"])["budgets"][0]["month"]
+        cluster.json(root, &["cluster", "cost", "--herd", "team"])["budgets"][0]["month"]
             .as_str()
             .unwrap()
             .to_owned()
@@ -367,10 +374,10 @@ fn a_stream_stops_until_its_herd_has_a_budget_again() {
     set_price("1");
     let first = month();
     // Cost is counted when a run ends.
-    cluster.text(root, &["trigger", "clicks", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "clicks", "--wait"]);
     set_price("1000000000000");
     // A budget begins anew with each month.
-    cluster.wait_for(root, &["ps"], |text| {
+    cluster.wait_for(root, &["runs", "ps"], |text| {
         text.contains("waits because the herd `team` has used up its budget") || month() != first
     });
     click(&space, 2);

@@ -58,7 +58,11 @@ impl Cluster {
         let (code, text) = self.run_as(
             account,
             root,
-            &[&["auth", "token", "--out", out.to_str().unwrap()], options].concat(),
+            &[
+                &["cluster", "auth", "token", "--out", out.to_str().unwrap()],
+                options,
+            ]
+            .concat(),
         );
         assert_eq!(code, 0, "{text}");
         claims(&self.token_of(name))["jti"]
@@ -130,8 +134,14 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
     cluster.text(root, &["apply", "--wait"]);
     cluster.add_account(root, "ada");
     cluster.narrow("ada", root, "reader", &["--for", "1h"]);
-    cluster.expect("reader", root, &["ps"], 0, "theirs");
-    cluster.expect("reader", root, &["trigger", "ours"], 1, "this token cannot");
+    cluster.expect("reader", root, &["runs", "ps"], 0, "theirs");
+    cluster.expect(
+        "reader",
+        root,
+        &["runs", "trigger", "ours"],
+        1,
+        "this token cannot",
+    );
     cluster.narrow(
         "ada",
         root,
@@ -143,50 +153,55 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
     cluster.expect(
         "script",
         root,
-        &["trigger", "ours", "--wait"],
+        &["runs", "trigger", "ours", "--wait"],
         0,
         "Succeeded",
     );
     cluster.expect(
         "script",
         root,
-        &["trigger", "theirs"],
+        &["runs", "trigger", "theirs"],
         1,
         "not for the herd `other`",
     );
     cluster.expect(
         "script",
         root,
-        &["auth", "can-i", "read", "other"],
+        &["cluster", "auth", "can-i", "read", "other"],
         1,
         "not for the herd `other`",
     );
-    assert!(!cluster.run_as("script", root, &["ps"]).1.contains("theirs"));
+    assert!(
+        !cluster
+            .run_as("script", root, &["runs", "ps"])
+            .1
+            .contains("theirs")
+    );
     cluster.expect(
         "script",
         root,
-        &["audit", "--herd", "team"],
+        &["cluster", "audit", "--herd", "team"],
         1,
         "`ada` has no role",
     );
     cluster.expect(
         "script",
         root,
-        &["auth", "token"],
+        &["cluster", "auth", "token"],
         1,
         "cannot create others",
     );
     cluster.expect(
         "ada",
         root,
-        &["auth", "token", "--for", "2d"],
+        &["cluster", "auth", "token", "--for", "2d"],
         2,
         "a day at most",
     );
     cluster.expect(
         "ada",
         root,
-        &["auth", "token", "--can", "fly"],
+        &["cluster", "auth", "token", "--can", "fly"],
         2,
         "`approve`",
     );
@@ -195,6 +210,7 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
     cluster.text(
         root,
         &[
+            "cluster",
             "auth",
             "add",
             "boss",
@@ -217,10 +233,10 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
         "it outlives its parent"
     );
     for forbidden in [
-        &["auth", "list"][..],
-        &["audit"],
-        &["cluster", "token"],
-        &["auth", "add", "eve", "--out", "eve.json"],
+        &["cluster", "auth", "list"][..],
+        &["cluster", "audit"],
+        &["cluster", "join-token"],
+        &["cluster", "auth", "add", "eve", "--out", "eve.json"],
     ] {
         cluster.expect("deploy", root, forbidden, 1, "only administrators");
     }
@@ -231,14 +247,20 @@ fn a_narrow_token_does_no_more_than_it_says_and_its_account_can() {
     cluster.expect(
         "script",
         root,
-        &["logs", "ours"],
+        &["runs", "logs", "ours"],
         1,
         "this token cannot `read:logs`",
     );
     // What the account loses, the token loses.
     space.replace("herds/team.herd", "\"run\"", "\"read\"");
     cluster.expect("deploy", root, &["apply"], 0, "herd team");
-    cluster.expect("script", root, &["trigger", "ours"], 1, "`ada` has no role");
+    cluster.expect(
+        "script",
+        root,
+        &["runs", "trigger", "ours"],
+        1,
+        "`ada` has no role",
+    );
     space.replace("herds/other.herd", "@ada", "@eve");
     cluster.expect("deploy", root, &["apply"], 1, "not for the herd `other`");
 }
@@ -256,18 +278,18 @@ fn a_token_ends_at_once_when_it_is_revoked() {
         .map(|name| cluster.narrow("ada", root, name, &["--herd", "team", "--for", "1h"]));
     let works = |name: &str| cluster.accepts(&cluster.token_of(name));
     let id = |token: &str| claims(token)["jti"].as_str().unwrap().to_owned();
-    cluster.expect("ada", root, &["auth", "tokens"], 0, &first);
+    cluster.expect("ada", root, &["cluster", "auth", "tokens"], 0, &first);
     for stranger in ["bob", "second"] {
         assert!(
             !cluster
-                .run_as(stranger, root, &["auth", "tokens"])
+                .run_as(stranger, root, &["cluster", "auth", "tokens"])
                 .1
                 .contains(&first)
         );
         cluster.expect(
             stranger,
             root,
-            &["auth", "revoke", &first],
+            &["cluster", "auth", "revoke", &first],
             2,
             "no valid token",
         );
@@ -293,10 +315,16 @@ fn a_token_ends_at_once_when_it_is_revoked() {
                 .unwrap()
         })
     };
-    cluster.text(root, &["trigger", "theirs", "--wait"]);
-    cluster.text(root, &["trigger", "ours", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "theirs", "--wait"]);
+    cluster.text(root, &["runs", "trigger", "ours", "--wait"]);
     assert_eq!(next().unwrap().unwrap().run.unwrap().scenario, "ours");
-    cluster.expect("ada", root, &["auth", "revoke", &first], 0, "Revoked");
+    cluster.expect(
+        "ada",
+        root,
+        &["cluster", "auth", "revoke", &first],
+        0,
+        "Revoked",
+    );
     assert!(!works("first") && works("second"));
     assert_eq!(
         std::iter::repeat_with(next)
@@ -306,19 +334,37 @@ fn a_token_ends_at_once_when_it_is_revoked() {
         Code::Unauthenticated
     );
 
-    cluster.expect("second", root, &["auth", "revoke", &second], 0, "Revoked");
+    cluster.expect(
+        "second",
+        root,
+        &["cluster", "auth", "revoke", &second],
+        0,
+        "Revoked",
+    );
     assert!(!works("second") && works("third"));
-    cluster.text(root, &["auth", "revoke", &id(&cluster.token_of("ada"))]);
+    cluster.text(
+        root,
+        &["cluster", "auth", "revoke", &id(&cluster.token_of("ada"))],
+    );
     assert!(!works("ada") && !works("third"));
-    assert!(!cluster.text(root, &["auth", "tokens"]).contains(" ada "));
+    assert!(
+        !cluster
+            .text(root, &["cluster", "auth", "tokens"])
+            .contains(" ada ")
+    );
     cluster.narrow("bob", root, "last", &["--for", "1h"]);
-    cluster.text(root, &["auth", "remove", "bob"]);
+    cluster.text(root, &["cluster", "auth", "remove", "bob"]);
     assert!(!works("last"));
     assert_eq!(
         cluster
             .run(
                 root,
-                &["auth", "revoke", &id(&cluster.own_credentials().token)]
+                &[
+                    "cluster",
+                    "auth",
+                    "revoke",
+                    &id(&cluster.own_credentials().token)
+                ]
             )
             .status
             .code(),
@@ -326,7 +372,7 @@ fn a_token_ends_at_once_when_it_is_revoked() {
     );
     assert!(
         cluster
-            .text(root, &["audit"])
+            .text(root, &["cluster", "audit"])
             .contains(&format!("`ada` revoked the token {first}"))
     );
 }
@@ -338,7 +384,10 @@ fn crafted_tokens_are_refused() {
     let (cluster, other) = (Cluster::start(root), Cluster::start(root));
     let create = |cluster: &Cluster, time: &str| {
         cluster
-            .text(root, &["auth", "token", "--herd", "team", "--for", time])
+            .text(
+                root,
+                &["cluster", "auth", "token", "--herd", "team", "--for", time],
+            )
             .trim()
             .to_owned()
     };
@@ -412,7 +461,7 @@ fn another_leader_knows_when_tokens_end() {
     cluster.add_account(root, "ada");
     let long = cluster.narrow("ada", root, "long", &["--for", "1h"]);
     let line = |cluster: &Cluster| {
-        let listed = cluster.text(root, &["auth", "tokens"]);
+        let listed = cluster.text(root, &["cluster", "auth", "tokens"]);
         listed
             .lines()
             .find(|line| line.contains(&long))
@@ -426,13 +475,15 @@ fn another_leader_knows_when_tokens_end() {
     let leader = cluster.leader(root);
     cluster.kill(&leader);
     cluster.wait_for_leader(root, &leader);
-    cluster.wait_for(root, &["auth", "tokens"], |listed| !listed.contains(&short));
+    cluster.wait_for(root, &["cluster", "auth", "tokens"], |listed| {
+        !listed.contains(&short)
+    });
     assert_eq!(line(&cluster), before);
-    cluster.expect("short", root, &["ps"], 4, "has expired");
-    cluster.expect("long", root, &["ps"], 0, "");
+    cluster.expect("short", root, &["runs", "ps"], 4, "has expired");
+    cluster.expect("long", root, &["runs", "ps"], 0, "");
     // If the leader changes meanwhile, the command repeats its call, and finds no token.
-    cluster.run(root, &["auth", "revoke", &long]);
-    cluster.expect("long", root, &["ps"], 4, "was revoked");
+    cluster.run(root, &["cluster", "auth", "revoke", &long]);
+    cluster.expect("long", root, &["runs", "ps"], 4, "was revoked");
 }
 
 #[test]
@@ -577,6 +628,7 @@ fn the_first_member_replaces_its_revoked_credentials_while_another_one_leads() {
     cluster.text(
         root,
         &[
+            "cluster",
             "auth",
             "add",
             "ada",
@@ -588,18 +640,27 @@ fn the_first_member_replaces_its_revoked_credentials_while_another_one_leads() {
     cluster.run_as(
         "ada",
         root,
-        &["auth", "revoke", claims(&old)["jti"].as_str().unwrap()],
+        &[
+            "cluster",
+            "auth",
+            "revoke",
+            claims(&old)["jti"].as_str().unwrap(),
+        ],
     );
     assert!(!cluster.accepts(&old));
     cluster.kill("one");
-    cluster.expect("ada", root, &["auth", "tokens"], 0, "ada");
+    cluster.expect("ada", root, &["cluster", "auth", "tokens"], 0, "ada");
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
     let start = Instant::now();
     while cluster.own_credentials().token == old {
         assert!(start.elapsed() < PATIENCE);
         std::thread::sleep(Duration::from_millis(50));
     }
-    assert!(cluster.text(root, &["auth", "tokens"]).contains("ada"));
+    assert!(
+        cluster
+            .text(root, &["cluster", "auth", "tokens"])
+            .contains("ada")
+    );
 }
 
 #[test]
@@ -621,7 +682,9 @@ fn a_herd_that_the_cluster_does_not_have_gets_a_warning() {
     ["ada", "eve"]
         .iter()
         .for_each(|name| cluster.add_account(root, name));
-    let token = ["auth", "token", "--herd", "team", "--herd", "othre"];
+    let token = [
+        "cluster", "auth", "token", "--herd", "team", "--herd", "othre",
+    ];
     cluster.expect(
         "ada",
         root,

@@ -106,7 +106,11 @@ fn what_a_later_version_has_written_is_refused() {
     }
 
     cluster.add("one", root, MEMBER);
-    assert!(cluster.text(root, &["secret", "list"]).contains("before"));
+    assert!(
+        cluster
+            .text(root, &["cluster", "secret", "list"])
+            .contains("before")
+    );
 }
 
 impl Caller {

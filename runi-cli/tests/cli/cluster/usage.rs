@@ -156,7 +156,7 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
             .status
             .success()
     );
-    let run = cluster.json(root, &["ps"])[0]["lastRun"].clone();
+    let run = cluster.json(root, &["runs", "ps"])[0]["lastRun"].clone();
     let cpu = run["usage"][0]["slices"][0]["cpuMs"]
         .as_f64()
         .unwrap_or_else(|| panic!("{run}"))
@@ -206,31 +206,37 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
     let (_, seen) = cluster.run_as(
         "cy",
         root,
-        &["cost", "--by", "dataset", "--from", "2020-01-01"],
+        &["cluster", "cost", "--by", "dataset", "--from", "2020-01-01"],
     );
     assert!(
         seen.contains("out/ours.csv") && seen.contains("has no prices") && !seen.contains("theirs"),
         "{seen}"
     );
-    cluster.expect("cy", root, &["cost", "--herd", "other"], 1, "`read:cost`");
+    cluster.expect(
+        "cy",
+        root,
+        &["cluster", "cost", "--herd", "other"],
+        1,
+        "`read:cost`",
+    );
     cluster.expect(
         "bob",
         root,
-        &["cost", "--from", "2020-01-01"],
+        &["cluster", "cost", "--from", "2020-01-01"],
         0,
         "no run has ended",
     );
     cluster.expect(
         "cy",
         root,
-        &["cost", "--format", "focus"],
+        &["cluster", "cost", "--format", "focus"],
         1,
-        "runi cost set-prices",
+        "runi cluster cost set-prices",
     );
     cluster.expect(
         "cy",
         root,
-        &["cost", "set-prices", "--currency", "EUR"],
+        &["cluster", "cost", "set-prices", "--currency", "EUR"],
         1,
         "only administrators",
     );
@@ -240,6 +246,7 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
         cluster.text(
             root,
             &[
+                "cluster",
                 "cost",
                 "set-prices",
                 "--currency",
@@ -254,7 +261,16 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
     let report = |by: &str| {
         cluster.json(
             root,
-            &["cost", "--herd", "team", "--from", "2020-01-01", "--by", by],
+            &[
+                "cluster",
+                "cost",
+                "--herd",
+                "team",
+                "--from",
+                "2020-01-01",
+                "--by",
+                by,
+            ],
         )
     };
     set_price("1000000000");
@@ -266,21 +282,25 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
         );
         assert!(total(&report, "memoryGbSeconds") > 0.0, "{report}");
     }
-    assert!(cluster.json(root, &["cost", "--until", "2020-01-31"])["lines"].is_null());
+    assert!(cluster.json(root, &["cluster", "cost", "--until", "2020-01-31"])["lines"].is_null());
     assert!(
         !cluster
-            .run(root, &["cost", "set-prices", "--currency", "USD"])
+            .run(
+                root,
+                &["cluster", "cost", "set-prices", "--currency", "USD"]
+            )
             .status
             .success()
     );
     assert!(
         cluster
-            .text(root, &["audit"])
+            .text(root, &["cluster", "audit"])
             .contains("set the prices from 2020-01-01 on")
     );
     let focus = cluster.text(
         root,
         &[
+            "cluster",
             "cost",
             "--herd",
             "team",
@@ -304,15 +324,15 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
     loop {
         let first = month();
         set_price("1000000000");
-        (0..2).for_each(|_| drop(cluster.text(root, &["trigger", "ours", "--wait"])));
-        let why = cluster.text(root, &["why", "ours"]);
+        (0..2).for_each(|_| drop(cluster.text(root, &["runs", "trigger", "ours", "--wait"])));
+        let why = cluster.text(root, &["runs", "why", "ours"]);
         set_price("1000000000000");
         let ratio = sum(&cluster.metrics(), &["runi_budget_used_ratio", "stop"]);
-        cluster.text(root, &["trigger", "ours"]);
-        cluster.wait_for(root, &["ps"], |listed| {
+        cluster.text(root, &["runs", "trigger", "ours"]);
+        cluster.wait_for(root, &["runs", "ps"], |listed| {
             listed.contains("the herd `team` has used up its budget") || month() != first
         });
-        cluster.text(root, &["trigger", "theirs", "--wait"]);
+        cluster.text(root, &["runs", "trigger", "theirs", "--wait"]);
         let waiting = sum(&cluster.metrics(), &["runi_active_runs", "team", "waiting"]);
         if month() == first {
             assert!(
@@ -324,7 +344,7 @@ fn a_herd_sees_what_it_has_used_and_stays_within_its_budget() {
     }
     space.replace("herds/team.herd", "stop = 1_000", "stop = 1_000_000");
     cluster.text(root, &["apply"]);
-    cluster.wait_for(root, &["ps"], |listed| {
+    cluster.wait_for(root, &["runs", "ps"], |listed| {
         listed.matches("succeeded").count() == 2
     });
 }
@@ -337,7 +357,7 @@ fn runs_that_end_without_a_record_are_counted_and_told() {
     cluster.start_with(&receiver, root);
     cluster.text(root, &["apply"]);
     let [_, inner] = cluster.slice("one");
-    cluster.wait_for(root, &["logs", "copy-rows"], |log| !log.is_empty());
+    cluster.wait_for(root, &["runs", "logs", "copy-rows"], |log| !log.is_empty());
     eventually("some CPU time", || {
         runi_telemetry::process_cpu(inner).filter(|time| *time >= 100)
     });
@@ -357,19 +377,19 @@ fn runs_that_end_without_a_record_are_counted_and_told() {
     );
     assert!(
         total(
-            &cluster.json(root, &["cost", "--from", "2020-01-01"]),
+            &cluster.json(root, &["cluster", "cost", "--from", "2020-01-01"]),
             "cpuSeconds"
         ) >= 0.1
     );
 
     // The second run loses its agent, and is cancelled while it waits. The counters survive the restart.
-    cluster.text(root, &["trigger"]);
+    cluster.text(root, &["runs", "trigger"]);
     expect_events(&receiver, "copy-rows", &["START", "FAIL", "START"]);
     cluster.text(root, &["cluster", "drain", "one"]);
     cluster.kill("one");
     cluster.start_with(&receiver, root);
-    cluster.wait_for(root, &["ps"], |listed| listed.contains("waiting"));
-    cluster.text(root, &["cancel", "copy-rows"]);
+    cluster.wait_for(root, &["runs", "ps"], |listed| listed.contains("waiting"));
+    cluster.text(root, &["runs", "cancel", "copy-rows"]);
     expect_events(&receiver, "copy-rows", &["START", "FAIL", "START", "ABORT"]);
     let metrics = cluster.metrics();
     let counted = [

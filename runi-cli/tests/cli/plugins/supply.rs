@@ -34,7 +34,7 @@ fn a_package_pins_its_plugins() {
     base.commit("other code");
     user.runi(&["update"]).exits(0);
     assert_eq!(user.bytes(&copy), base.bytes(CODE));
-    let sbom = user.runi(&["sbom", "export"]).exits(0).json();
+    let sbom = user.runi(&["artifact", "sbom", "export"]).exits(0).json();
     let package = sbom["dependencies"]
         .as_array()
         .unwrap()
@@ -52,9 +52,10 @@ fn an_artifact_has_its_plugins_and_lists_them() {
         "name = \"rows\"",
         "name = \"rows\"\nversion = \"1.0.0\"",
     );
-    user.runi(&space, &["keys", "generate", "release"]).exits(0);
+    user.runi(&space, &["artifact", "keys", "generate", "release"])
+        .exits(0);
     let space = space.committed();
-    let sbom = space.runi(&["sbom", "export"]).exits(0).json();
+    let sbom = space.runi(&["artifact", "sbom", "export"]).exits(0).json();
     let plugin = sbom["components"]
         .as_array()
         .unwrap()
@@ -71,7 +72,7 @@ fn an_artifact_has_its_plugins_and_lists_them() {
         ["1.2.0", "MIT", &sha256]
     );
     let elsewhere = Space::empty();
-    user.runi(&space, &["sign"]).exits(0);
+    user.runi(&space, &["artifact", "sign"]).exits(0);
     user.runi(
         &space,
         &["publish", "--to", text(&elsewhere.path("registry"))],

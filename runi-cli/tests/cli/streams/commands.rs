@@ -70,7 +70,7 @@ fn a_state_that_cannot_be_kept_is_reported() {
     arrive(&space, "a", &[1, 2, 61]);
     space.runi(&["run"]).exits(0);
     space
-        .runi(&["run", "--again"])
+        .runi(&["run", "--rerun"])
         .exits(2)
         .stderr_has(&["is a stream"]);
     space.replace(FEATURE, "@window(1m", "@window(2m");

@@ -225,7 +225,7 @@ impl Load {
         {
             return Err(refused(format!(
                 "the rows that the last run has added cannot be replaced, because somebody has changed them; remove these rows and run with \
-                 `--again={sink}`"
+                 `--rerun={sink}`"
             )));
         }
         Ok(())

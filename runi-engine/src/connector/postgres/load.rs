@@ -245,7 +245,7 @@ impl Load {
                            with";
                 return Err(EngineError::sink(
                     &self.sink,
-                    format!("{why} `--again={}`", self.sink),
+                    format!("{why} `--rerun={}`", self.sink),
                 ));
             }
         }

@@ -243,7 +243,7 @@ impl Change {
                 {
                     return Err(CommitError::Refused(format!(
                         "another program has restored an earlier version of the table, without the rows of this run; add them with \
-                         `--again={}`",
+                         `--rerun={}`",
                         self.table.sink
                     )));
                 }
@@ -458,7 +458,7 @@ impl Change {
         if self.replaces.is_some_and(|earlier| found < earlier.files) && !self.table.again {
             return Err(CommitError::Refused(format!(
                 "the rows that the last run has added cannot be replaced, because somebody has rewritten the table; remove these rows and run \
-                 with `--again={}`",
+                 with `--rerun={}`",
                 self.table.sink
             )));
         }

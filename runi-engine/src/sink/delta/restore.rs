@@ -143,7 +143,7 @@ pub(super) async fn foreign_restore(table: &DeltaTable, path: &str) -> DeltaResu
         let version = to.map_or_else(|| "VERSION".to_owned(), |version| version.to_string());
         format!(
             "another program has restored an earlier version of the table, but its intervals still count as done; restore the same version \
-             again with `runi table restore {path} --to {version} --yes`, or keep later changes, and run all lost intervals with `--again=SINK`"
+             again with `runi table restore {path} --to {version} --yes`, or keep later changes, and run all lost intervals with `--rerun=SINK`"
         )
     }))
 }

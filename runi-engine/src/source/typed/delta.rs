@@ -159,7 +159,7 @@ fn table(spec: &SourceSpec<'_>) -> Result<Table, EngineError> {
     if let Some(why) = log.no_new_rows {
         return Err(bad(format!(
             "{why}, so its new rows cannot be told apart; name a column that tells how new a row is, such as `since=updated_at`, or empty \
-             the target and read everything with `--again`"
+             the target and read everything with `--rerun`"
         )));
     }
     if log.column_mapping {

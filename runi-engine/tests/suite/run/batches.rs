@@ -2,7 +2,7 @@
 
 use super::support::Fixture;
 use crate::sink::tables::ids;
-use runi_engine::run::{RunOptions, run};
+use runi_engine::run::{Rerun, RunOptions, run};
 use runi_model::record::{NotWritten, RunRecord, RunStatus};
 
 fn fixture() -> Fixture {
@@ -18,15 +18,15 @@ fn fixture() -> Fixture {
 
 fn run_with(fixture: &Fixture, again: bool) -> RunRecord {
     let pipeline = &fixture.pipelines()[0];
-    let again = if again {
-        [(pipeline.slug.clone(), "all".to_owned())].into()
+    let rerun = if again {
+        Rerun::Sinks([(pipeline.slug.clone(), "all".to_owned())].into())
     } else {
-        Default::default()
+        Rerun::No
     };
     let outcome = run(
         pipeline,
         &RunOptions {
-            again,
+            rerun,
             ..RunOptions::new(fixture.root())
         },
     );
@@ -183,7 +183,7 @@ fn rows_that_somebody_has_moved_are_not_replaced() {
     let error = outcome.error.unwrap().to_string();
     assert!(
         error.contains("the rows that the last run has added cannot be replaced")
-            && error.contains("--again=all`"),
+            && error.contains("--rerun=all`"),
         "{error}"
     );
     assert_eq!(ids(&all), [1, 2]);

@@ -18,7 +18,7 @@ pub struct TrustedKey {
     /// The day since which none of its signatures count, not even earlier ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked: Option<Date>,
-    /// Whether `runi keys rotate` has replaced it. It is then not used for new signatures.
+    /// Whether `runi artifact keys rotate` has replaced it. It is then not used for new signatures.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
     /// What its signatures count for.
@@ -115,7 +115,7 @@ impl TrustedKey {
 #[serde(untagged)]
 pub enum KeyOwner {
     Key {
-        /// In Base64, as `runi keys generate` writes it.
+        /// In Base64, as `runi artifact keys generate` writes it.
         public: String,
     },
     Identity(Identity),
@@ -318,7 +318,7 @@ fn read_public(
         reader.wrong(
             &public,
             "public",
-            "a public key for ECDSA P-256 in Base64, as `runi keys generate` writes it",
+            "a public key for ECDSA P-256 in Base64, as `runi artifact keys generate` writes it",
         );
         return None;
     }

@@ -95,9 +95,9 @@ impl Machines {
         machines.cluster.use_addresses(&addresses());
         for name in all().skip(1) {
             let token = machines.insist(if AGENTS.contains(&name) {
-                &["cluster", "token", "--agent"]
+                &["cluster", "join-token", "--agent"]
             } else {
-                &["cluster", "token"]
+                &["cluster", "join-token"]
             });
             machines.boot(name, &["--join", token.trim()]);
         }
@@ -122,7 +122,7 @@ impl Machines {
         let host = host(name);
         let (member, agent) = (
             ["up", "--listen", "0.0.0.0:7411", "--address", &host],
-            ["agent", "--data", self.data.to_str().unwrap()],
+            ["cluster", "agent", "--data", self.data.to_str().unwrap()],
         );
         let arguments = [
             if MEMBERS.contains(&name) {

@@ -1,0 +1,64 @@
+//! `runi artifact keys generate`: creates a key.
+
+use crate::cli::Global;
+use crate::comparison::today;
+use crate::error::{CommandError, Exit};
+use crate::keys;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_lang::workspace::manifest::{KeyOwner, Purpose, TrustedKey};
+use runi_model::scalar::Date;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Asks for a passphrase, unless the variable RUNI_KEY_PASSPHRASE has one. The public key is written to `Runi.toml`; commit it.\n\nExamples:\n  runi artifact keys generate release\n  runi artifact keys generate release --until 2030-12-31"
+)]
+pub(crate) struct KeysGenerateArgs {
+    /// Name of the key
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Last day on which its signatures count (default: no end)
+    #[arg(long, value_name = "DATE")]
+    pub until: Option<Date>,
+    /// What it may sign: artifacts, packages or outputs, with commas between them (default: all)
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    pub signs: Vec<Purpose>,
+}
+
+pub(super) fn exec(
+    args: &KeysGenerateArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    super::check_new(&args.name, global)?;
+    if let Some(until) = args.until.filter(|until| *until < today()) {
+        return Err(CommandError::usage(format!("{until} is in the past"))
+            .hint("choose a later date for `--until`"));
+    }
+    let key = keys::create()?.public();
+    super::trust(
+        &args.name,
+        &TrustedKey {
+            until: args.until,
+            ..super::new_key(
+                KeyOwner::Key {
+                    public: key.to_base64(),
+                },
+                &args.signs,
+            )
+        },
+        global,
+    )?;
+    shell.status(
+        Tone::Good,
+        "Created",
+        &format!(
+            "the key `{}` in `{}`",
+            args.name,
+            keys::path(key)?.display()
+        ),
+    );
+    shell
+        .help("`Runi.toml` has the public key; commit it, and then sign with `runi artifact sign`");
+    Ok(Exit::Ok)
+}

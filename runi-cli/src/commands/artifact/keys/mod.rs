@@ -1,0 +1,103 @@
+//! `runi artifact keys …`: one file per subcommand. Private keys belong to the user, public ones are in `Runi.toml`.
+
+mod generate;
+mod list;
+mod revoke;
+mod rotate;
+mod trust;
+
+use crate::cli::Global;
+use crate::error::{CommandError, Exit};
+use crate::shell::Shell;
+use crate::{files, workspace};
+use clap::Subcommand;
+use runi_diff::edit::with_key;
+use runi_lang::workspace::manifest::{self, FILE, KeyOwner, Purpose, TrustedKey};
+use runi_model::diagnostics::nearest;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeysCommand {
+    /// Create a key for signing, and trust it in this workspace
+    Generate(generate::KeysGenerateArgs),
+    /// Trust an existing key, such as that of a colleague
+    Trust(trust::KeysTrustArgs),
+    /// List the keys that this workspace trusts
+    List(list::KeysListArgs),
+    /// Replace a key; the old one stays valid for some time
+    Rotate(rotate::KeysRotateArgs),
+    /// Stop trusting a key, also for earlier signatures
+    Revoke(revoke::KeysRevokeArgs),
+}
+
+impl KeysCommand {
+    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+        match self {
+            Self::Generate(args) => generate::exec(args, global, shell),
+            Self::Trust(args) => trust::exec(args, global, shell),
+            Self::List(args) => list::exec(args, global, shell),
+            Self::Rotate(args) => rotate::exec(args, global, shell),
+            Self::Revoke(args) => revoke::exec(args, global, shell),
+        }
+    }
+}
+
+/// The keys in `Runi.toml`.
+fn trusted(global: &Global) -> Result<BTreeMap<String, TrustedKey>, CommandError> {
+    Ok(
+        manifest::read(FILE, &files::read(&workspace::root(global)?.join(FILE))?)
+            .manifest
+            .keys,
+    )
+}
+
+/// Writes a key to `Runi.toml`.
+fn trust(name: &str, key: &TrustedKey, global: &Global) -> Result<(), CommandError> {
+    files::change_manifest(
+        &workspace::root(global)?,
+        |text| with_key(text, name, key),
+        || Ok(()),
+    )
+}
+
+/// Whether a new key can have this name.
+fn check_new(name: &str, global: &Global) -> Result<(), CommandError> {
+    let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    if name.is_empty() || !name.chars().all(is_part_of_name) {
+        return Err(
+            CommandError::usage(format!("`{name}` is not a name for a key"))
+                .hint("use letters, digits, `-` and `_`"),
+        );
+    }
+    if trusted(global)?.contains_key(name) {
+        return Err(
+            CommandError::usage(format!("`Runi.toml` already has a key `{name}`")).hint(format!(
+                "choose another name; `runi artifact keys rotate {name}` replaces a key that is still valid"
+            )),
+        );
+    }
+    Ok(())
+}
+
+fn find(name: &str, keys: &BTreeMap<String, TrustedKey>) -> Result<TrustedKey, CommandError> {
+    keys.get(name).cloned().ok_or_else(|| {
+        let error = CommandError::usage(format!("`Runi.toml` has no key `{name}`"));
+        error.suggest(
+            nearest(name, keys.keys()),
+            "`runi artifact keys list` lists all keys",
+        )
+    })
+}
+
+/// Without `--signs`, a key may sign everything.
+fn new_key(owner: KeyOwner, signs: &[Purpose]) -> TrustedKey {
+    let key = TrustedKey::new(owner);
+    if signs.is_empty() {
+        key
+    } else {
+        TrustedKey {
+            signs: signs.iter().copied().collect(),
+            ..key
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! `runi artifact keys revoke`: stops trusting a key.
+
+use crate::cli::Global;
+use crate::comparison::today;
+use crate::error::{CommandError, Exit};
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_lang::workspace::manifest::TrustedKey;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Use this when somebody else may know the key. Everything that it signed has to be signed again with another key.\n\nExamples:\n  runi artifact keys revoke release"
+)]
+pub(crate) struct KeysRevokeArgs {
+    /// Name of the key
+    #[arg(value_name = "NAME")]
+    pub name: String,
+}
+
+pub(super) fn exec(
+    args: &KeysRevokeArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let trusted = super::trusted(global)?;
+    let key = super::find(&args.name, &trusted)?;
+    let revoked = key.revoked.unwrap_or_else(today);
+    super::trust(
+        &args.name,
+        &TrustedKey {
+            revoked: Some(revoked),
+            ..key
+        },
+        global,
+    )?;
+    shell.status(
+        Tone::Good,
+        "Revoked",
+        &format!(
+            "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run",
+            args.name
+        ),
+    );
+    // Whoever has the new key may also have the old one.
+    let earlier = format!("{}-until-", args.name);
+    for (name, _) in trusted
+        .iter()
+        .filter(|(name, key)| name.starts_with(&earlier) && key.revoked.is_none())
+    {
+        shell.warn(&format!(
+            "the replaced key `{name}` is still trusted; `runi artifact keys revoke {name}` ends this, too"
+        ));
+    }
+    Ok(Exit::Ok)
+}

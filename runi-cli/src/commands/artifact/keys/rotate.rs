@@ -1,0 +1,83 @@
+//! `runi artifact keys rotate`: replaces a key.
+
+use crate::cli::Global;
+use crate::comparison::now;
+use crate::error::{CommandError, Exit};
+use crate::shell::{Shell, Tone};
+use crate::{files, keys, workspace};
+use clap::Args;
+use runi_diff::edit::with_key;
+use runi_lang::workspace::manifest::{KeyOwner, TrustedKey};
+use runi_model::scalar::Date;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Until the old key ends, artifacts with its signature still run. `runi artifact sign ARTIFACT` signs those that you need for longer.\n\nExamples:\n  runi artifact keys rotate release\n  runi artifact keys rotate release --days 30"
+)]
+pub(crate) struct KeysRotateArgs {
+    /// Name of the key
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// How long signatures of the old key still count
+    #[arg(long, value_name = "DAYS", default_value_t = 90)]
+    pub days: u16,
+}
+
+pub(super) fn exec(
+    args: &KeysRotateArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let trusted = super::trusted(global)?;
+    let old = super::find(&args.name, &trusted)?;
+    if let Some(revoked) = old.revoked {
+        return Err(CommandError::usage(format!(
+            "the key `{}` was revoked on {revoked}",
+            args.name
+        ))
+        .hint("create another one with `runi artifact keys generate NAME`"));
+    }
+    if old.identity().is_some() {
+        return Err(CommandError::usage(format!(
+            "`{}` is an identity, which has no key to replace",
+            args.name
+        ))
+        .hint(format!(
+            "`runi artifact keys revoke {}` ends the trust in it",
+            args.name
+        )));
+    }
+    let key = keys::create()?;
+    let end = Date::from_unix(now() + i64::from(args.days) * 86_400);
+    let until = old.until.map_or(end, |until| until.min(end));
+    let base = format!("{}-until-{until}", args.name);
+    let numbered = (2_u32..).map(|number| format!("{base}-{number}"));
+    let kept = std::iter::once(base.clone())
+        .chain(numbered)
+        .find(|name| !trusted.contains_key(name))
+        .unwrap_or(base);
+    let old = TrustedKey {
+        until: Some(until),
+        replaced: true,
+        ..old
+    };
+    let new = TrustedKey {
+        signs: old.signs.clone(),
+        ..TrustedKey::new(KeyOwner::Key {
+            public: key.public().to_base64(),
+        })
+    };
+    // At once, so that no key has two names if this is interrupted.
+    let change = |text: &str| with_key(&with_key(text, &kept, &old)?, &args.name, &new);
+    files::change_manifest(&workspace::root(global)?, change, || Ok(()))?;
+    shell.status(
+        Tone::Good,
+        "Rotated",
+        &format!(
+            "the key `{}`; the old one is now `{kept}` and ends on {until}",
+            args.name
+        ),
+    );
+    shell.help("commit `Runi.toml`, and copy it to where artifacts run");
+    Ok(Exit::Ok)
+}

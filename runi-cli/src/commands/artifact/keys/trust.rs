@@ -1,0 +1,88 @@
+//! `runi artifact keys trust`: trusts an existing key, such as that of a colleague, or the identity of a workflow.
+
+use crate::cli::Global;
+use crate::error::{CommandError, Exit};
+use crate::files;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_lang::workspace::manifest::{Identity, KeyOwner, Purpose};
+use runi_sbom::PublicKey;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "`runi artifact keys list` prints public keys. A workflow on GitHub has an identity instead of a key; `*` stands for any branch or tag.\n\nExamples:\n  runi artifact keys trust alice alice.pem\n  runi artifact keys trust ci https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main"
+)]
+pub(crate) struct KeysTrustArgs {
+    /// Name of the key in this workspace
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// The public key in Base64, a file with it (PEM, as `openssl pkey -pubout` writes it), or an identity
+    #[arg(value_name = "PUBLIC_KEY")]
+    pub public: String,
+    /// Who has confirmed an identity
+    #[arg(long, value_name = "URL", default_value = Identity::GITHUB)]
+    pub issuer: String,
+    /// What it may sign: artifacts, packages or outputs, with commas between them (default: all)
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    pub signs: Vec<Purpose>,
+}
+
+pub(super) fn exec(
+    args: &KeysTrustArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    super::check_new(&args.name, global)?;
+    let owner = if args.public.contains("://") || args.public.contains('@') {
+        let identity = Identity {
+            identity: args.public.clone(),
+            issuer: args.issuer.clone(),
+            repository: None,
+        };
+        if let Some(wanted) = identity.problem() {
+            return Err(
+                CommandError::usage(format!("`{}` is not an identity", args.public))
+                    .hint(format!("use {wanted}")),
+            );
+        }
+        KeyOwner::Identity(identity)
+    } else {
+        KeyOwner::Key {
+            public: read_public(args, global)?,
+        }
+    };
+    if let Some((name, _)) = super::trusted(global)?
+        .iter()
+        .find(|(_, key)| key.owner == owner)
+    {
+        return Err(
+            CommandError::usage(format!("`Runi.toml` has this key already, as `{name}`"))
+                .hint("`runi artifact keys list` shows whether it is valid"),
+        );
+    }
+    super::trust(&args.name, &super::new_key(owner, &args.signs), global)?;
+    shell.status(
+        Tone::Good,
+        "Trusted",
+        &format!(
+            "the key `{}`; commit `Runi.toml`, and copy it to where artifacts run",
+            args.name
+        ),
+    );
+    Ok(Exit::Ok)
+}
+
+fn read_public(args: &KeysTrustArgs, global: &Global) -> Result<String, CommandError> {
+    let path = global.directory().join(&args.public);
+    let text = if path.is_file() {
+        files::read(&path)?
+    } else {
+        args.public.clone()
+    };
+    let base64: String = text
+        .lines()
+        .filter(|line| !line.starts_with("-----"))
+        .map(str::trim)
+        .collect();
+    Ok(PublicKey::from_base64(&base64)?.to_base64())
+}

@@ -1,0 +1,49 @@
+//! `runi artifact pack`: writes an artifact with its signatures to one file.
+
+use crate::artifact::{given_or_current, name};
+use crate::cli::Global;
+use crate::error::{CommandError, Exit};
+use crate::render::text::bytes;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_model::name::slug;
+use runi_sbom::{ArtifactError, Reference};
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "For machines without a network. Every command that takes an artifact also takes such a file.\n\nExamples:\n  runi artifact pack\n  runi artifact pack registry/orders:1.0.0 --out orders.tar"
+)]
+pub(crate) struct PackArgs {
+    /// Artifact to pack (default: that of the workspace, built if anything has changed)
+    #[arg(value_name = "ARTIFACT")]
+    pub artifact: Option<Reference>,
+    /// File to write (default: NAME-VERSION.tar)
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+}
+
+pub(super) fn exec(args: &PackArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
+    let version = artifact
+        .version()
+        .map_or_else(String::new, |version| format!("-{version}"));
+    let out = args
+        .out
+        .clone()
+        .unwrap_or_else(|| format!("{}{version}.tar", slug(artifact.name())).into());
+    let path = global.directory().join(&out);
+    let packed = artifact.pack()?;
+    runi_state::write_file(&path, &packed).map_err(ArtifactError::io("write", &path))?;
+    shell.status(
+        Tone::Good,
+        "Packed",
+        &format!(
+            "{} in `{}` ({})",
+            name(&artifact),
+            out.display(),
+            bytes(packed.len() as u64)
+        ),
+    );
+    Ok(Exit::Ok)
+}

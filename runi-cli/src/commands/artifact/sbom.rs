@@ -1,0 +1,50 @@
+//! `runi artifact sbom`: the bill of materials of an artifact.
+
+use crate::artifact::given_or_current;
+use crate::cli::Global;
+use crate::error::{CommandError, Exit};
+use crate::shell::Shell;
+use clap::{Args, Subcommand, ValueEnum};
+use runi_sbom::Reference;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SbomCommand {
+    /// Print what an artifact consists of: Runi with its crates, contracts and datasets
+    Export(SbomExportArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  runi artifact sbom export > orders.cdx.json\n  runi artifact sbom export .runi/artifact --format spdx"
+)]
+pub(crate) struct SbomExportArgs {
+    /// Artifact to describe (default: that of the workspace, built if anything has changed)
+    #[arg(value_name = "ARTIFACT")]
+    pub artifact: Option<Reference>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = SbomFormat::Cyclonedx, value_name = "FORMAT")]
+    pub format: SbomFormat,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum SbomFormat {
+    /// CycloneDX 1.6
+    Cyclonedx,
+    /// SPDX 2.3
+    Spdx,
+}
+
+impl SbomCommand {
+    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+        let Self::Export(args) = self;
+        let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
+        let layer = match args.format {
+            SbomFormat::Cyclonedx => "sbom.cdx.json",
+            SbomFormat::Spdx => "sbom.spdx.json",
+        };
+        shell.print_json(&serde_json::from_slice::<serde_json::Value>(
+            &artifact.read(layer)?,
+        )?)?;
+        Ok(Exit::Ok)
+    }
+}

@@ -1,0 +1,231 @@
+//! `runi artifact sign`: tests the artifact of the workspace, and signs where it comes from and that its tests passed.
+
+use crate::artifact::{self, in_directory, name};
+use crate::baseline;
+use crate::cli::Global;
+use crate::commands::artifact::inspect::compare;
+use crate::error::{CommandError, Exit};
+use crate::keys;
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use crate::workspace;
+use clap::Args;
+use runi_diff::git::CodeOwners;
+use runi_diff::judge::next_version;
+use runi_diff::render::{UNRELEASED, changelog};
+use runi_lang::workspace::manifest::Purpose;
+use runi_model::diagnostics::artifacts::NOT_VERIFIED;
+use runi_model::name::slug;
+use runi_sbom::{
+    Artifact, Changes, Place, Provenance, Reference, Signer, TestResults, Trust, Which, verify,
+};
+use runi_test::report::TestResult;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "`runi artifact keys generate` creates a key. In CI, the variable RUNI_SIGNING_KEY can contain one.\n\nExamples:\n  runi artifact sign\n  runi artifact sign --key release\n  runi artifact sign registry/orders:1.0.0\n  runi artifact sign --against registry/orders:1.0.0"
+)]
+pub(crate) struct SignArgs {
+    /// Artifact to sign, such as a published one (default: that of the workspace, built if anything has changed)
+    #[arg(value_name = "ARTIFACT")]
+    pub artifact: Option<Reference>,
+    /// Also sign what has changed since this earlier artifact (default: the newest earlier one in the directory of `[publish]`)
+    #[arg(long, value_name = "ARTIFACT")]
+    pub against: Option<Reference>,
+    /// Name of your key, or of the identity of this workflow (default: the only one that the workspace trusts)
+    #[arg(long, value_name = "NAME")]
+    pub key: Option<String>,
+}
+
+pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    // A missing key should be known before the tests run.
+    let (key_name, key) = keys::load(
+        args.key.as_deref(),
+        "--key ",
+        Purpose::Artifacts,
+        &artifact::settings(None, global)?,
+    )?;
+    let artifact = match &args.artifact {
+        Some(reference) => {
+            let artifact = Artifact::open(&in_directory(reference, global))?;
+            require_known(&artifact, global, shell)?;
+            artifact
+        }
+        None => artifact::current(global, shell)?,
+    };
+    // A missing artifact should be known before the tests run, too.
+    let trust = artifact::trust(None, global)?;
+    let before = match &args.against {
+        Some(earlier) => Some(baseline::named(
+            &in_directory(earlier, global),
+            &artifact,
+            &trust,
+        )?),
+        None => published_before(&artifact, &trust, global, shell)?,
+    };
+    let changes = before
+        .map(|before| changes(&before, &artifact))
+        .transpose()?;
+    let passed = test_and_sign(&artifact, &key, global, shell)?;
+    if let Some(changes) = changes {
+        artifact.attach(&changes.statement(&artifact)?, &key)?;
+        let (tone, verdict) = if changes.denied {
+            (Tone::Warn, "a change is denied")
+        } else {
+            (Tone::Note, "no change is denied")
+        };
+        shell.status(
+            tone,
+            "Compared",
+            &format!("with {}: {verdict}", changes.since),
+        );
+    }
+    if let Some(reference) = &args.artifact {
+        in_directory(reference, global)
+            .place
+            .store_signatures(&artifact)?;
+    }
+    let count = plural(passed, "test");
+    if artifact.has_uncommitted_files() || artifact.revision().is_none() {
+        shell.warn(
+            "the workspace has changes that are not committed; `runi artifact verify` and `runi publish` refuse it, unless `[policy]` allows this",
+        );
+    }
+    shell.status(
+        Tone::Good,
+        "Signed",
+        &format!(
+            "{} with the key `{key_name}`; {count} passed",
+            name(&artifact)
+        ),
+    );
+    Ok(Exit::Ok)
+}
+
+/// Signs where an artifact comes from, and that its tests passed. Returns their number. If one does not pass, prints it and fails.
+pub(crate) fn test_and_sign(
+    artifact: &Artifact,
+    key: &Signer,
+    global: &Global,
+    shell: &Shell,
+) -> Result<u64, CommandError> {
+    let results = crate::commands::test::test_artifact(artifact, global, shell)?;
+    let (passed, failed): (Vec<&TestResult>, Vec<&TestResult>) =
+        results.iter().partition(|result| result.is_ok());
+    if !failed.is_empty() {
+        failed
+            .iter()
+            .for_each(|result| shell.print(&result.to_text()));
+        shell.status(
+            Tone::Bad,
+            "Stopped",
+            &format!(
+                "without a signature: {} failed",
+                plural(failed.len() as u64, "test")
+            ),
+        );
+        return Err(CommandError::reported(Exit::Problems));
+    }
+    let tests = TestResults {
+        passed_tests: passed
+            .iter()
+            .map(|result| format!("{} {}", result.kind, result.name))
+            .chain([TestResults::CHECKS.to_owned()])
+            .collect(),
+        ..TestResults::default()
+    };
+    artifact.attach(&provenance().statement(artifact)?, key)?;
+    artifact.attach(&tests.statement(artifact), key)?;
+    Ok(passed.len() as u64)
+}
+
+/// Whoever signs vouches for the contents. So a trusted key must have done this before, or the own files must give the same artifact.
+fn require_known(artifact: &Artifact, global: &Global, shell: &Shell) -> Result<(), CommandError> {
+    let trust = artifact::trust(None, global)?.any_statement();
+    let is_current = || match artifact::current(global, shell) {
+        Err(error) if error.is_reported => Ok(false),
+        current => current.map(|own| own.digest() == artifact.digest()),
+    };
+    if verify(artifact, &trust).passed()
+        || artifact::comes_from_its_commit(artifact, global)?
+        || is_current()?
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "{} has no valid signature, and no commit of this branch gives the same bytes",
+        name(artifact)
+    );
+    Err(CommandError::problems(message)
+        .hint("`runi artifact sign` without an artifact signs that of this workspace")
+        .explained(NOT_VERIFIED.id))
+}
+
+/// Built by a workflow on GitHub, or else by this program on somebody's machine.
+fn provenance() -> Provenance {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let server = variable("GITHUB_SERVER_URL");
+    let address = |path: &str| Some(format!("{}/{}", server.as_ref()?, variable(path)?));
+    let local = || "urn:runi:builder:local".to_owned();
+    Provenance {
+        builder: address("GITHUB_WORKFLOW_REF").unwrap_or_else(local),
+        repository: address("GITHUB_REPOSITORY"),
+    }
+}
+
+/// The earlier version in the registry of `[publish]`, if this is a directory. Nobody has asked to use the network.
+fn published_before(
+    artifact: &Artifact,
+    trust: &Trust,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Option<Artifact>, CommandError> {
+    let registry = artifact::settings(None, global)?
+        .registry
+        .and_then(|registry| registry.parse::<Place>().ok());
+    let Some(registry @ Place::Directory(_)) = registry else {
+        return Ok(None);
+    };
+    let place = registry
+        .relative_to(&workspace::root(global)?)
+        .join(&slug(artifact.name()));
+    // A bad registry must not prevent new signatures, because they may be what repairs it. `runi publish` refuses it.
+    Ok(baseline::open(
+        &Reference {
+            place,
+            which: Which::Newest,
+        },
+        artifact,
+        trust,
+    )
+    .unwrap_or_else(|error| {
+        shell.warn(&format!(
+            "the changes are not signed: {}; `--against` names another version",
+            error.message
+        ));
+        None
+    }))
+}
+
+/// The changes since an earlier artifact.
+fn changes(before: &Artifact, artifact: &Artifact) -> Result<Changes, CommandError> {
+    let diff = compare(before, artifact, CodeOwners::default())?;
+    let version = before.version().unwrap_or_default();
+    let bump = diff
+        .items
+        .iter()
+        .map(|item| item.bump)
+        .max()
+        .unwrap_or_default();
+    let required = before
+        .parsed_version()
+        .map(|version| next_version(version, bump).to_string())
+        .unwrap_or_default();
+    Ok(Changes {
+        since: version.to_owned(),
+        digest: before.digest().to_string(),
+        required_version: required,
+        denied: diff.is_denied(),
+        changelog: changelog(&diff, artifact.version().unwrap_or(UNRELEASED), None),
+    })
+}

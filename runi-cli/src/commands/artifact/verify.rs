@@ -1,0 +1,138 @@
+//! `runi artifact verify`: compares an artifact and its signatures with the policy.
+
+use crate::artifact::{in_directory, name, trust, verify_here};
+use crate::cli::{DataFormat, Global};
+use crate::error::{CommandError, Exit};
+use crate::shell::{Shell, Tone};
+use crate::workspace;
+use clap::Args;
+use runi_lang::workspace::manifest::Purpose;
+use runi_model::diagnostics::artifacts::NOT_VERIFIED;
+use runi_sbom::{Artifact, ArtifactError, Place, Reference, Trust, verify_output};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Works without a network. Keys and policy are those of `Runi.toml` in the current workspace, never those of the artifact.\n\nExamples:\n  runi artifact verify\n  runi artifact verify registry/orders:1.0.0\n  runi artifact verify registry/orders --policy Runi.toml\n  runi artifact verify out/orders.parquet"
+)]
+pub(crate) struct VerifyArgs {
+    /// Artifact to verify (default: that of the workspace), or a file that a run with `--sign` has written
+    #[arg(value_name = "ARTIFACT", default_value = ".runi/artifact")]
+    pub artifact: String,
+    /// Signature of a file (default: those of the runs in this directory)
+    #[arg(long, value_name = "FILE")]
+    pub bundle: Option<PathBuf>,
+    /// File with `[keys]` and `[policy]` (default: Runi.toml of the workspace)
+    #[arg(long, value_name = "FILE")]
+    pub policy: Option<PathBuf>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+pub(super) fn exec(
+    args: &VerifyArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let file = global.directory().join(&args.artifact);
+    if file.is_file() && file.extension().is_none_or(|extension| extension != "tar") {
+        return verify_file(&file, args, global, shell);
+    }
+    let reference: Reference = args
+        .artifact
+        .parse()
+        .map_err(|reason| CommandError::usage(format!("`{}`: {reason}", args.artifact)))?;
+    let reference = in_directory(&reference, global);
+    if matches!(&reference.place, Place::Directory(path) if !path.exists()) {
+        return Err(ArtifactError::NotFound(format!(
+            "there is neither a file nor an artifact `{}`",
+            args.artifact
+        ))
+        .into());
+    }
+    let artifact = Artifact::open(&reference)?;
+    let verification = verify_here(&reference, &artifact, args.policy.as_deref(), global)?;
+    match args.format {
+        DataFormat::Json => shell.print_json(&verification)?,
+        DataFormat::Human => {
+            for check in &verification.checks {
+                shell.print(&format!(
+                    "  {:<6}  {:<10}  {}",
+                    if check.passed { "ok" } else { "FAILED" },
+                    check.name,
+                    check.detail
+                ));
+            }
+        }
+    }
+    if verification.passed() {
+        shell.status(Tone::Good, "Verified", &name(&artifact));
+        return Ok(Exit::Ok);
+    }
+    shell.status(
+        Tone::Bad,
+        "Refused",
+        &format!("{}; `runi explain E1103` says what to do", name(&artifact)),
+    );
+    Ok(Exit::Problems)
+}
+
+/// Verifies an output of a run.
+fn verify_file(
+    file: &Path,
+    args: &VerifyArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let bundle = args
+        .bundle
+        .as_ref()
+        .map(|path| global.directory().join(path));
+    let root = workspace::root(global).unwrap_or_else(|_| global.directory().to_owned());
+    let trust = Trust {
+        purpose: Purpose::Outputs,
+        ..trust(args.policy.as_deref(), global)?
+    };
+    let found = verify_output(file, bundle.as_deref(), &root, &trust)?;
+    if args.format == DataFormat::Json {
+        let (key, run) = found.as_ref().map_or((None, None), |signed| {
+            (Some(&signed.key), Some(&signed.predicate))
+        });
+        shell.print_json(
+            &json!({ "file": args.artifact, "passed": found.is_ok(), "key": key, "run": run, "reason": found.as_ref().err() }),
+        )?;
+    }
+    match found {
+        Ok(signed) => {
+            let text = |key: &str| {
+                signed
+                    .predicate
+                    .get(key)
+                    .and_then(|value| value.as_str())
+                    .unwrap_or_default()
+                    .to_owned()
+            };
+            let run = format!(
+                "written to `{}` by `{}` on {} (run {})",
+                signed.name,
+                text("scenario"),
+                text("startedAt"),
+                text("run")
+            );
+            shell.status(
+                Tone::Good,
+                "Verified",
+                &format!("`{}`: {run}, signed by `{}`", args.artifact, signed.key),
+            );
+            Ok(Exit::Ok)
+        }
+        Err(reason) => {
+            let error =
+                CommandError::problems(format!("`{}` is not verified: {reason}", args.artifact));
+            shell.error(&error.explained(NOT_VERIFIED.id));
+            Ok(Exit::Problems)
+        }
+    }
+}

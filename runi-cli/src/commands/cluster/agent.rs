@@ -1,0 +1,323 @@
+//! `runi cluster agent`: runs scenarios of a cluster on this machine.
+
+use crate::cli::Global;
+use crate::commands::run::interrupt_flag;
+use crate::error::{CommandError, Exit};
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use runi_agent::{Agent, Connections, DataDirectory};
+use runi_api::Invitation;
+use runi_api::v1::{Certificate, Resources};
+use runi_cluster::{
+    Identity, is_leaving, join_as_agent, occupy, remember_members, store_certificate,
+};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tonic::transport::Channel;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "`runi cluster join-token --agent` on another machine prints the token, which is only needed for the first start.\n\nExamples:\n  runi cluster agent --join runi-join-eyJhZGR… --data finance=/srv/finance\n  runi cluster agent --data /srv/data --label zone=eu --taint gpu"
+)]
+pub(crate) struct AgentArgs {
+    #[command(flatten)]
+    pub machine: MachineArgs,
+}
+
+/// What `runi up` and `runi cluster agent` have in common.
+#[derive(Debug, Args)]
+pub(crate) struct MachineArgs {
+    /// Join another cluster with the text that `runi cluster join-token` has printed, or with a file that contains it
+    #[arg(long, value_name = "TOKEN|FILE", value_parser = invitation)]
+    pub join: Option<Invitation>,
+    #[command(flatten)]
+    pub own: StateArgs,
+    /// Data that scenarios can use, for all herds or for one
+    #[arg(long, value_name = "[HERD=]DIR")]
+    pub data: Vec<DataDirectory>,
+    /// What herds can demand of a machine with `[isolation] nodes`
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
+    pub labels: Vec<(String, String)>,
+    /// Keep runs away, unless their herd has this word in `[isolation] tolerates`
+    #[arg(long = "taint", value_name = "WORD", value_parser = NonEmptyStringValueParser::new())]
+    pub taints: Vec<String>,
+}
+
+/// Which machine of the cluster this is.
+#[derive(Debug, Args)]
+pub(crate) struct StateArgs {
+    /// Name of this machine in the cluster (default: the host name)
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<String>,
+    /// Directory for the files of this machine (default: ~/.local/state/runi/cluster)
+    #[arg(long, value_name = "DIR")]
+    pub state: Option<PathBuf>,
+}
+
+/// A file keeps the token out of the list of processes.
+pub(crate) fn invitation(text: &str) -> Result<Invitation, String> {
+    let path = Path::new(text);
+    let file = if path.exists() {
+        Some(std::fs::read_to_string(path).map_err(|error| error.to_string())?)
+    } else {
+        None
+    };
+    file.as_deref()
+        .unwrap_or(text)
+        .parse()
+        .map_err(str::to_owned)
+}
+
+/// A directory for one herd must not lie in one that others can use.
+fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
+    let paths = data.iter().map(|data| {
+        data.path
+            .canonicalize()
+            .map_err(CommandError::io("use", &data.path))
+    });
+    let paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
+    for (inner, path) in data.iter().zip(&paths) {
+        let Some(herd) = &inner.herd else { continue };
+        let outer = data
+            .iter()
+            .zip(&paths)
+            .find(|(outer, around)| outer.herd.as_ref() != Some(herd) && path.starts_with(around));
+        if let Some((outer, _)) = outer {
+            let message = format!(
+                "`{}` is only for the herd `{herd}`, but lies in `{}`",
+                inner.path.display(),
+                outer.path.display()
+            );
+            return Err(
+                CommandError::usage(format!("{message}, which others can use"))
+                    .hint("name separate directories with `--data`"),
+            );
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn label(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected NAME=VALUE, such as `zone=eu`")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+impl StateArgs {
+    pub(crate) fn name(&self) -> String {
+        let host = || std::fs::read_to_string("/etc/hostname").unwrap_or_default();
+        let name = runi_model::name::slug(self.name.clone().unwrap_or_else(host).trim());
+        if name.is_empty() {
+            "local".to_owned()
+        } else {
+            name
+        }
+    }
+
+    /// Creates the directory if it is missing.
+    pub(crate) fn directory(&self, global: &Global) -> Result<PathBuf, CommandError> {
+        let directory = match &self.state {
+            Some(directory) => std::path::absolute(global.directory().join(directory))
+                .map_err(CommandError::io("use", directory))?,
+            None => runi_state::user_directory("cluster")
+                .map_err(CommandError::io("create", "~/.local/state/runi/cluster"))?,
+        };
+        runi_state::create_private_directory(&directory)
+            .map_err(CommandError::io("create", &directory))?;
+        Ok(directory)
+    }
+}
+
+impl MachineArgs {
+    /// Starts the agent of this machine, and says what it offers.
+    pub(crate) fn start(
+        &self,
+        identity: Arc<Identity>,
+        members: &[String],
+        directory: &Path,
+        data: Vec<DataDirectory>,
+        shell: &Shell,
+    ) -> Result<Arc<Agent>, CommandError> {
+        for DataDirectory { herd, path } in &data {
+            if !path.is_dir() {
+                return Err(CommandError::usage(format!(
+                    "`--data`: `{}` is not a directory",
+                    path.display()
+                )));
+            }
+            let herd = herd.as_ref().map_or_else(
+                || "all herds".to_owned(),
+                |herd| format!("the herd `{herd}`"),
+            );
+            shell.status(
+                Tone::Note,
+                "Using",
+                &format!("the data in `{}` for {herd}", path.display()),
+            );
+        }
+        check_separate(&data)?;
+        if data.is_empty() {
+            shell.warn("scenarios have no data on this machine; `--data DIR` names some");
+        }
+        let options = runi_agent::Options {
+            name: identity.name().to_owned(),
+            program: std::env::current_exe().map_err(CommandError::io("find", "runi"))?,
+            directory: directory.join("agent"),
+            data,
+            labels: self.labels.iter().cloned().collect::<BTreeMap<_, _>>(),
+            taints: self.taints.clone(),
+            capacity: capacity(),
+            engine: crate::workspace::engine,
+        };
+        let known = Known {
+            identity: Mutex::new(identity),
+            directory: directory.to_owned(),
+        };
+        let agent = Agent::new(options, Box::new(known), members)
+            .map_err(CommandError::io("write", directory))?;
+        for problem in agent.unenforced() {
+            shell.warn(problem);
+        }
+        Ok(agent)
+    }
+}
+
+/// The members of the cluster, as the files of this machine know them.
+struct Known {
+    identity: Mutex<Arc<Identity>>,
+    directory: PathBuf,
+}
+
+impl Known {
+    fn identity(&self) -> MutexGuard<'_, Arc<Identity>> {
+        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[tonic::async_trait]
+impl Connections for Known {
+    fn connect(&self, address: &str) -> Result<Channel, String> {
+        self.identity().channel(address)
+    }
+
+    fn remember(&self, addresses: &[String]) {
+        if let Err(error) = remember_members(&self.directory, addresses) {
+            tracing::warn!(%error, "the addresses of the cluster cannot be stored");
+        }
+    }
+
+    fn renew(&self, certificate: &Certificate) -> bool {
+        if self.identity().is_member() {
+            return false;
+        }
+        if let Err(error) = store_certificate(&self.directory, certificate) {
+            tracing::warn!(%error, "the new certificate cannot be stored");
+        }
+        let renewed = self.identity().renewed(certificate);
+        *self.identity() = Arc::new(renewed);
+        true
+    }
+}
+
+/// All cores, and three quarters of the memory.
+fn capacity() -> Resources {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = text.lines().find_map(|line| {
+        line.strip_prefix("MemTotal:")?
+            .trim()
+            .strip_suffix(" kB")?
+            .parse::<u64>()
+            .ok()
+    });
+    // Other systems do not tell it in a file.
+    let memory = total.map_or(8 << 30, |kilobytes| kilobytes * 1024);
+    Resources {
+        cpu_milli: cores * 1000,
+        memory: memory / 4 * 3,
+        io: 0,
+    }
+}
+
+/// Members and agents have secrets and keys in their memory.
+pub(crate) fn protect_memory() -> Result<(), CommandError> {
+    runi_agent::protect_memory().map_err(|error| {
+        CommandError::environment(format!("cannot keep secrets out of core dumps: {error}"))
+            .hint("allow the system calls `prctl` and `prlimit64` for this process")
+    })
+}
+
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    runtime.map_err(|error| {
+        CommandError::environment(format!("cannot start the threads of the cluster: {error}"))
+    })
+}
+
+/// Serves the cluster until a signal ends this process, or the machine has left.
+pub(crate) async fn serve(
+    agent: Arc<Agent>,
+    directory: &Path,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let interrupt = interrupt_flag();
+    let serving = tokio::spawn(Arc::clone(&agent).serve());
+    while !interrupt.load(Relaxed) {
+        if serving.is_finished() {
+            let refused = serving
+                .await
+                .map_err(|error| CommandError::environment(error.to_string()))?;
+            if !is_leaving(directory) {
+                return Err(CommandError::environment(refused.message()));
+            }
+            shell.status(Tone::Good, "Left", "the cluster");
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    shell.status(
+        Tone::Note,
+        "Stopping",
+        "the agent; runs that have not ended will run again",
+    );
+    serving.abort();
+    agent.stop().await;
+    Ok(())
+}
+
+pub(super) fn exec(args: &AgentArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    protect_memory()?;
+    let machine = &args.machine;
+    let directory = machine.own.directory(global)?;
+    let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
+    runtime()?.block_on(async {
+        let (identity, members) =
+            join_as_agent(&directory, &machine.own.name(), machine.join.as_ref()).await?;
+        let identity = Arc::new(identity);
+        let agent = machine.start(
+            Arc::clone(&identity),
+            &members,
+            &directory,
+            machine.data.clone(),
+            shell,
+        )?;
+        shell.status(
+            Tone::Good,
+            "Ready",
+            &format!(
+                "`{}` for the cluster at {}",
+                identity.name(),
+                members.join(", ")
+            ),
+        );
+        serve(agent, &directory, shell).await?;
+        Ok(Exit::Ok)
+    })
+}

@@ -1,0 +1,102 @@
+//! `runi cluster approve`: lists the changes that wait for approvals, and approves one.
+
+use crate::cli::DataFormat;
+use crate::cluster::Cluster;
+use crate::error::{CommandError, Exit};
+use crate::render::cluster::time;
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_api::json;
+use runi_api::v1::{ApproveRequest, Demand, ListProposalsRequest, Proposal};
+use std::fmt::Write as _;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "A herd demands approvals with `[approvals]` in its file. An approval counts for exactly one change, and never for your own.\n\nExamples:\n  runi cluster approve\n  runi cluster approve 9c1e52d08a3d4b7e9c215d0a7e4b9f136f1c0e52"
+)]
+pub(crate) struct ApproveArgs {
+    /// Change to approve (default: list the changes that wait)
+    #[arg(value_name = "ID")]
+    pub id: Option<String>,
+    /// Take your approval back
+    #[arg(long, requires = "id")]
+    pub undo: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let cluster = Cluster::connect()?;
+    let proposals = match &args.id {
+        Some(id) => vec![cluster.call(async |client| {
+            client
+                .approve(ApproveRequest {
+                    id: id.clone(),
+                    undo: args.undo,
+                })
+                .await
+        })?],
+        None => {
+            cluster
+                .call(async |client| client.list_proposals(ListProposalsRequest {}).await)?
+                .proposals
+        }
+    };
+    match args.format {
+        DataFormat::Json => shell.print_json(&json::list(&proposals))?,
+        DataFormat::Human => {
+            shell.print(&proposals.iter().map(to_text).collect::<Vec<_>>().join("\n"))
+        }
+    }
+    match (&args.id, args.undo) {
+        (None, _) => shell.note(&format!("waiting for approvals: {}", plural(proposals.len() as u64, "change"))),
+        (Some(_), true) => shell.status(Tone::Good, "Withdrew", "your approval"),
+        (Some(_), false) => shell.status(
+            Tone::Good,
+            "Approved",
+            "the change; with all approvals, a branch goes on by itself, and a command can be repeated",
+        ),
+    }
+    Ok(Exit::Ok)
+}
+
+fn to_text(proposal: &Proposal) -> String {
+    let Proposal {
+        id,
+        workspace,
+        environment,
+        title,
+        changes,
+        by,
+        created,
+        demands,
+    } = proposal;
+    let mut text = format!(
+        "{id}  `{workspace}` in `{environment}`, by `{by}` at {}\n  {title}\n",
+        time(*created)
+    );
+    for change in changes {
+        let _ = writeln!(text, "  herd `{}`: {}", change.herd, change.text);
+    }
+    for Demand {
+        herd,
+        required,
+        approved_by,
+    } in demands
+    {
+        let names = if approved_by.is_empty() {
+            String::new()
+        } else {
+            format!(", by {}", approved_by.join(", "))
+        };
+        let _ = writeln!(
+            text,
+            "  herd `{herd}` has {} of {}{names}",
+            approved_by.len(),
+            plural(u64::from(*required), "approval")
+        );
+    }
+    text
+}

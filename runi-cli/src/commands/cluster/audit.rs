@@ -1,0 +1,75 @@
+//! `runi cluster audit`: who has changed what in the cluster, and what was refused.
+
+use crate::cli::DataFormat;
+use crate::cluster::Cluster;
+use crate::error::{CommandError, Exit};
+use crate::render::cluster::time;
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use runi_api::json;
+use runi_api::v1::{AuditRecord, ReadAuditRequest};
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Each record has the hash of the one before, and every call checks them all. The exit code is 3 if somebody has changed the log. To notice that somebody has replaced the whole log, keep the last hash elsewhere.\n\nExamples:\n  runi cluster audit\n  runi cluster audit --herd finance\n  runi cluster audit --last 1000 --format json"
+)]
+pub(crate) struct AuditArgs {
+    /// Only the records of this herd; needs a role that can `read:audit` in it
+    #[arg(long, value_name = "HERD", value_parser = NonEmptyStringValueParser::new())]
+    pub herd: Option<String>,
+    /// Number of records, newest last
+    #[arg(long, value_name = "N", default_value = "50", value_parser = clap::value_parser!(u32).range(1..))]
+    pub last: u32,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let request = ReadAuditRequest {
+        last: args.last,
+        herd: args.herd.clone().unwrap_or_default(),
+    };
+    let report =
+        Cluster::connect()?.call(async |client| client.read_audit(request.clone()).await)?;
+    match args.format {
+        DataFormat::Json => shell.print_json(&json::value(&report))?,
+        DataFormat::Human => report
+            .records
+            .iter()
+            .for_each(|record| shell.print(&line(record))),
+    }
+    if report.damaged > 0 {
+        shell.status(
+            Tone::Bad,
+            "Failed",
+            &format!(
+                "to verify the log: somebody has changed {}",
+                plural(u64::from(report.damaged), "record")
+            ),
+        );
+        return Ok(Exit::Differences);
+    }
+    shell.status(
+        Tone::Good,
+        "Verified",
+        &format!("the log; its last hash is {}", report.last_hash),
+    );
+    Ok(Exit::Ok)
+}
+
+fn line(record: &AuditRecord) -> String {
+    let time = time(record.time);
+    let AuditRecord {
+        who,
+        action,
+        refused,
+        ..
+    } = record;
+    match refused.is_empty() {
+        true => format!("{time}  `{who}` {action}"),
+        false => format!("{time}  `{who}` was refused to {action}: {refused}"),
+    }
+}

@@ -1,0 +1,261 @@
+//! `runi cluster auth`: accounts of the cluster, and what they may do.
+
+pub(crate) mod token;
+
+use crate::cli::{DataFormat, FormatArgs, Global};
+use crate::cluster::Cluster;
+use crate::commands::cluster::agent::label;
+use crate::error::{CommandError, Exit};
+use crate::render::text::table;
+use crate::shell::{Shell, Tone};
+use clap::{Args, Subcommand};
+use runi_api::v1::{
+    CheckAccessRequest, CreateAccountRequest, ListAccountsRequest, Provider, RemoveAccountRequest,
+    RemoveProviderRequest, TrustProviderRequest,
+};
+use runi_sbom::SigningKey;
+use std::path::PathBuf;
+use token::{RevokeArgs, TokenArgs};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AuthCommand {
+    /// Tell whether you may do something with a herd, and why
+    CanI(CanIArgs),
+    /// Create an account for a person or a program, or a new token for an existing one
+    Add(AddArgs),
+    /// List the accounts
+    #[command(after_help = "Examples:\n  runi cluster auth list")]
+    List(FormatArgs),
+    /// Remove an account, with its tokens and its key
+    Remove(RemoveArgs),
+    /// Create a short-lived token for a script, which can do less than you
+    Token(TokenArgs),
+    /// List your valid tokens, or as an administrator all of them
+    #[command(after_help = "Examples:\n  runi cluster auth tokens")]
+    Tokens(FormatArgs),
+    /// End a token, and those that were created with it
+    Revoke(RevokeArgs),
+    /// Let people or programs log in with an identity provider
+    Trust(TrustArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The provider must support OpenID Connect. Register a public client there, with `http://127.0.0.1` as redirect address. The roles of herds can name the accounts and the groups that it confirms.\n\nFor GitHub Actions, `--require` says which jobs may log in.\n\nExamples:\n  runi cluster auth trust https://login.example.com --client-id runi\n  runi cluster auth trust https://token.actions.githubusercontent.com --require repository=acme/pipelines\n  runi cluster auth trust https://login.example.com --undo"
+)]
+pub(crate) struct TrustArgs {
+    /// Address of the provider
+    #[arg(value_name = "URL")]
+    pub issuer: String,
+    /// Client ID of the cluster at the provider. GitHub Actions needs none
+    #[arg(long, value_name = "ID")]
+    pub client_id: Option<String>,
+    /// Secret of the client, if the provider insists on one. Everybody who can reach the cluster can read it
+    #[arg(long, value_name = "SECRET")]
+    pub client_secret: Option<String>,
+    /// Claim that becomes the name of the account (default: email, or repository for GitHub Actions)
+    #[arg(long, value_name = "CLAIM")]
+    pub name_claim: Option<String>,
+    /// Claim with the groups
+    #[arg(long, value_name = "CLAIM", default_value = "groups")]
+    pub groups_claim: String,
+    /// Group that everybody from this provider gets (repeatable)
+    #[arg(long = "group", value_name = "GROUP")]
+    pub groups: Vec<String>,
+    /// Value that a claim must have; `*` at the end stands for any text (repeatable)
+    #[arg(long, value_name = "CLAIM=VALUE", value_parser = label)]
+    pub require: Vec<(String, String)>,
+    /// Stop trusting the provider, and remove the accounts that it has confirmed
+    #[arg(long, conflicts_with_all = ["client_id", "client_secret", "name_claim", "groups_claim", "groups", "require"])]
+    pub undo: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The roles of a herd are in its file, under `[roles]`. The exit code is 1 if you may not do it.\n\nExamples:\n  runi cluster auth can-i run finance\n  runi cluster auth can-i read:audit finance"
+)]
+pub(crate) struct CanIArgs {
+    /// read, run, approve or secrets, or a verb with a kind, such as read:logs
+    #[arg(value_name = "ACTION")]
+    pub action: String,
+    #[arg(value_name = "HERD")]
+    pub herd: String,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Give the file to the owner of the account. With `RUNI_CLUSTER=FILE`, every command uses it. It also has a key to sign artifacts.\n\nExamples:\n  runi cluster auth add ada --out ada.json\n  runi cluster auth add ci --group deployers --days 30 --out ci.json"
+)]
+pub(crate) struct AddArgs {
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Group that the roles of herds can name (repeatable)
+    #[arg(long = "group", value_name = "GROUP")]
+    pub groups: Vec<String>,
+    /// Allow everything, also to create accounts
+    #[arg(long)]
+    pub admin: bool,
+    /// How long the token is valid
+    #[arg(long, value_name = "DAYS", default_value = "90", value_parser = clap::value_parser!(u32).range(1..=3650))]
+    pub days: u32,
+    /// File for the credentials
+    #[arg(long, value_name = "FILE")]
+    pub out: PathBuf,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "If an identity provider confirms the owner of the account, it stays blocked until you use `--forget`.\n\nExamples:\n  runi cluster auth remove ada"
+)]
+pub(crate) struct RemoveArgs {
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Let its owner log in again
+    #[arg(long)]
+    pub forget: bool,
+}
+
+impl AuthCommand {
+    pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+        let cluster = Cluster::connect()?;
+        match self {
+            Self::CanI(args) => {
+                let request = CheckAccessRequest {
+                    action: args.action.clone(),
+                    herd: args.herd.clone(),
+                };
+                let decision =
+                    cluster.call(async |client| client.check_access(request.clone()).await)?;
+                let answer = if decision.allowed { "yes" } else { "no" };
+                decision
+                    .reason
+                    .lines()
+                    .for_each(|reason| shell.print(&format!("{answer}: {reason}")));
+                return Ok(if decision.allowed {
+                    Exit::Ok
+                } else {
+                    Exit::Problems
+                });
+            }
+            Self::Add(args) => {
+                let out = global.directory().join(&args.out);
+                if out.exists() {
+                    return Err(
+                        CommandError::usage(format!("`{}` exists already", out.display()))
+                            .hint("choose another name for `--out`"),
+                    );
+                }
+                let key = SigningKey::generate();
+                let request = CreateAccountRequest {
+                    name: args.name.clone(),
+                    groups: args.groups.clone(),
+                    admin: args.admin,
+                    days: args.days,
+                    signing_key: key.public().to_base64(),
+                };
+                let created =
+                    cluster.call(async |client| client.create_account(request.clone()).await)?;
+                cluster
+                    .login()
+                    .of_account(created.token, &key)?
+                    .write_to(&out)?;
+                shell.status(
+                    Tone::Good,
+                    "Created",
+                    &format!(
+                        "the account `{}`, with its credentials in `{}`",
+                        args.name,
+                        out.display()
+                    ),
+                );
+            }
+            Self::List(args) => {
+                let accounts = cluster
+                    .call(async |client| client.list_accounts(ListAccountsRequest {}).await)?
+                    .accounts;
+                if args.format == DataFormat::Json {
+                    return shell
+                        .print_json(&runi_api::json::list(&accounts))
+                        .map(|()| Exit::Ok);
+                }
+                let rows = accounts.into_iter().map(|account| {
+                    let role = match (account.blocked, account.admin) {
+                        (true, _) => "blocked",
+                        (false, true) => "administrator",
+                        (false, false) => "",
+                    };
+                    vec![
+                        account.name,
+                        account.groups.join(" "),
+                        role.to_owned(),
+                        account.provider,
+                    ]
+                });
+                shell.print(&table(
+                    &["name", "groups", "role", "provider"],
+                    &[],
+                    &rows.collect::<Vec<_>>(),
+                ));
+            }
+            Self::Token(args) => token::create(args, &cluster, global, shell)?,
+            Self::Tokens(args) => token::list(args.format, &cluster, shell)?,
+            Self::Revoke(args) => token::revoke(args, &cluster, shell)?,
+            Self::Trust(args) if args.undo => {
+                let request = RemoveProviderRequest {
+                    issuer: args.issuer.clone(),
+                };
+                cluster.call(async |client| client.remove_provider(request.clone()).await)?;
+                shell.status(
+                    Tone::Good,
+                    "Removed",
+                    &format!("`{}`, and the accounts that it has confirmed", args.issuer),
+                );
+            }
+            Self::Trust(args) => {
+                let provider = Provider {
+                    issuer: args.issuer.clone(),
+                    audience: args.client_id.clone().unwrap_or_default(),
+                    client_secret: args.client_secret.clone().unwrap_or_default(),
+                    name_claim: args.name_claim.clone().unwrap_or_default(),
+                    groups_claim: args.groups_claim.clone(),
+                    groups: args.groups.clone(),
+                    require: args.require.iter().cloned().collect(),
+                };
+                let request = TrustProviderRequest {
+                    provider: Some(provider),
+                };
+                cluster.call(async |client| client.trust_provider(request.clone()).await)?;
+                shell.status(
+                    Tone::Good,
+                    "Trusted",
+                    &format!("`{}`; others can now log in with:", args.issuer),
+                );
+                shell.print(&format!(
+                    "runi login {}",
+                    cluster.login().public_location().to_text()
+                ));
+            }
+            Self::Remove(args) => {
+                let request = RemoveAccountRequest {
+                    name: args.name.clone(),
+                    forget: args.forget,
+                };
+                let removed =
+                    cluster.call(async |client| client.remove_account(request.clone()).await)?;
+                match removed.blocked {
+                    true => shell.status(
+                        Tone::Good,
+                        "Blocked",
+                        &format!("`{}`; `--forget` lets its owner log in again", args.name),
+                    ),
+                    false => shell.status(
+                        Tone::Good,
+                        "Removed",
+                        &format!("the account `{}`", args.name),
+                    ),
+                }
+            }
+        }
+        Ok(Exit::Ok)
+    }
+}

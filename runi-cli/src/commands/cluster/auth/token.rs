@@ -1,0 +1,153 @@
+//! `runi cluster auth token`, `tokens` and `revoke`: the tokens of an account.
+
+use crate::cli::{DataFormat, Global};
+use crate::cluster::Cluster;
+use crate::error::CommandError;
+use crate::render::cluster::time;
+use crate::render::text::table;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_api::v1::{CreateTokenRequest, ListTokensRequest, RevokeTokenRequest, Token};
+use runi_model::scalar::Duration;
+use runi_sbom::SigningKey;
+use std::path::PathBuf;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The token never does more than your account can at the time of a call, and nothing that only administrators can. It ends with your own token at the latest, which is an hour after `runi login`.\n\nExamples:\n  runi cluster auth token\n  runi cluster auth token --herd finance --can run --for 30m --out script.json"
+)]
+pub(crate) struct TokenArgs {
+    /// Herd in which it counts (repeatable; default: all)
+    #[arg(long = "herd", value_name = "HERD")]
+    pub herds: Vec<String>,
+    /// All that it can do, such as run or read:logs (repeatable)
+    #[arg(long, value_name = "ACTION", default_value = "read")]
+    pub can: Vec<String>,
+    /// How long it is valid, up to a day
+    #[arg(long = "for", value_name = "DURATION", default_value = "15m", value_parser = seconds)]
+    pub seconds: u32,
+    /// Write credentials for `RUNI_CLUSTER` to this file, and do not print the token
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  runi cluster auth revoke 6f1c0e52-8a3d-4b7e-9c21-5d0a7e4b9f13"
+)]
+pub(crate) struct RevokeArgs {
+    /// As `runi cluster auth tokens` shows it
+    #[arg(value_name = "ID")]
+    pub id: String,
+}
+
+pub(crate) fn seconds(text: &str) -> Result<u32, &'static str> {
+    let seconds = u32::try_from(text.parse::<Duration>()?.ms / 1000).unwrap_or(u32::MAX);
+    if seconds == 0 {
+        Err("write at least `1s`")
+    } else {
+        Ok(seconds)
+    }
+}
+
+pub(crate) fn create(
+    args: &TokenArgs,
+    cluster: &Cluster,
+    global: &Global,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let out = args
+        .out
+        .as_ref()
+        .map(|out| (global.directory().join(out), SigningKey::generate()));
+    if let Some((out, _)) = out.as_ref().filter(|(out, _)| out.exists()) {
+        return Err(
+            CommandError::usage(format!("`{}` exists already", out.display()))
+                .hint("choose another name for `--out`"),
+        );
+    }
+    // The new token ends with this login, which may have only seconds left.
+    if let Err(error) = cluster.renew() {
+        tracing::debug!(message = error.message, "the login cannot be renewed");
+    }
+    let signing_key = out
+        .as_ref()
+        .map(|(_, key)| key.public().to_base64())
+        .unwrap_or_default();
+    let request = CreateTokenRequest {
+        herds: args.herds.clone(),
+        can: args.can.clone(),
+        seconds: args.seconds,
+        signing_key,
+    };
+    let created = cluster.call_and_warn(shell, async |client| {
+        client.create_token(request.clone()).await
+    })?;
+    match out {
+        Some((out, key)) => cluster
+            .login()
+            .of_account(created.token, &key)?
+            .write_to(&out)?,
+        None => shell.print(&created.token),
+    }
+    let Token { id, expires, .. } = created.description.unwrap_or_default();
+    shell.status(
+        Tone::Good,
+        "Created",
+        &format!("the token {id}, which is valid until {}", time(expires)),
+    );
+    Ok(())
+}
+
+pub(crate) fn list(
+    format: DataFormat,
+    cluster: &Cluster,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let tokens = cluster
+        .call(async |client| client.list_tokens(ListTokensRequest {}).await)?
+        .tokens;
+    if format == DataFormat::Json {
+        return shell.print_json(&runi_api::json::list(&tokens));
+    }
+    let limit = |words: Vec<String>| {
+        if words.is_empty() {
+            "-".to_owned()
+        } else {
+            words.join(" ")
+        }
+    };
+    let row = |token: Token| {
+        vec![
+            token.id,
+            token.account,
+            time(token.expires),
+            limit(token.herds),
+            limit(token.can),
+        ]
+    };
+    let rows: Vec<Vec<String>> = tokens.into_iter().map(row).collect();
+    shell.print(&table(
+        &["token", "account", "expires", "only in", "only can"],
+        &[],
+        &rows,
+    ));
+    Ok(())
+}
+
+pub(crate) fn revoke(
+    args: &RevokeArgs,
+    cluster: &Cluster,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let request = RevokeTokenRequest {
+        id: args.id.clone(),
+    };
+    let revoked = cluster.call(async |client| client.revoke_token(request.clone()).await)?;
+    shell.status(
+        Tone::Good,
+        "Revoked",
+        &format!("the token {} of `{}`", revoked.id, revoked.account),
+    );
+    Ok(())
+}

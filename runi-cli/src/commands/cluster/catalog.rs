@@ -1,0 +1,195 @@
+//! `runi cluster catalog`: lists, describes and annotates the datasets that the scenarios of the cluster write.
+
+use crate::cli::{DataFormat, Global};
+use crate::cluster::Cluster;
+use crate::error::{CommandError, Exit};
+use crate::render;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_api::json;
+use runi_api::v1::{
+    CheckAccessRequest, Dataset, GetDatasetRequest, ListDatasetRunsRequest, ListDatasetsRequest,
+    RemoveAnnotationRequest, SetAnnotationRequest,
+};
+use runi_model::diagnostics::nearest;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The numbers are those of the last successful run: the rows that it has written to the place, and all that it has quarantined.\n\nExamples:\n  runi cluster catalog\n  runi cluster catalog --herd finance --format json\n  runi cluster catalog out/orders.parquet\n  runi cluster catalog out/orders.parquet --annotate 'known-issue=The shop has sent no orders for May 3.'"
+)]
+pub(crate) struct CatalogArgs {
+    /// Describe only this dataset, with its columns, contracts, annotations and runs: its place, or its id
+    #[arg(value_name = "DATASET")]
+    pub dataset: Option<String>,
+    /// Only the datasets of this herd
+    #[arg(long, value_name = "HERD")]
+    pub herd: Option<String>,
+    /// Give the dataset a line of text that all its readers see; an empty text removes it
+    #[arg(long, value_name = "NAME=TEXT", value_parser = annotation, requires = "dataset")]
+    pub annotate: Option<(String, String)>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+/// How many runs of a dataset are shown.
+const RUNS: u32 = 10;
+
+pub(super) fn exec(
+    args: &CatalogArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let cluster = Cluster::connect()?;
+    if let Some(name) = &args.dataset {
+        let id = find(&cluster, name, args.herd.as_deref(), global)?;
+        return match args.annotate.clone() {
+            Some((name, text)) => {
+                annotate(&cluster, SetAnnotationRequest { id, name, text }, shell)
+            }
+            None => describe(&cluster, &id, args.format, shell),
+        };
+    }
+    let datasets = list(&cluster, args.herd.as_deref(), global)?;
+    match args.format {
+        DataFormat::Json => shell.print_json(&json::list(&datasets))?,
+        DataFormat::Human if datasets.is_empty() => {
+            shell.note("no dataset matches, or you may not see it; `runi runs ps` lists scenarios with their herds");
+        }
+        DataFormat::Human => shell.print(&render::cluster::datasets(&datasets)),
+    }
+    Ok(Exit::Ok)
+}
+
+fn list(
+    cluster: &Cluster,
+    herd: Option<&str>,
+    global: &Global,
+) -> Result<Vec<Dataset>, CommandError> {
+    let mut request = ListDatasetsRequest {
+        herd: herd.unwrap_or_default().to_owned(),
+        page_size: 1000,
+        page_token: String::new(),
+    };
+    let mut datasets = Vec::new();
+    loop {
+        let page = cluster.call(async |client| client.list_datasets(request.clone()).await)?;
+        datasets.extend(page.datasets);
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+    }
+    datasets.retain(|dataset| {
+        global
+            .env
+            .as_ref()
+            .is_none_or(|environment| dataset.environment == *environment)
+    });
+    Ok(datasets)
+}
+
+/// The id of the dataset with this place or id.
+fn find(
+    cluster: &Cluster,
+    name: &str,
+    herd: Option<&str>,
+    global: &Global,
+) -> Result<String, CommandError> {
+    let datasets = list(cluster, herd, global)?;
+    let found: Vec<&Dataset> = datasets
+        .iter()
+        .filter(|dataset| dataset.place == name)
+        .collect();
+    match found.as_slice() {
+        [one] => Ok(one.id.clone()),
+        [] if name.len() == 16 && name.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            Ok(name.to_owned())
+        }
+        [] => {
+            let near = nearest(name, datasets.iter().map(|dataset| dataset.place.as_str()));
+            let error = CommandError::usage(format!(
+                "no scenario of the cluster writes `{name}`, or you may not see it"
+            ));
+            Err(error.suggest(near, "`runi cluster catalog` lists your datasets"))
+        }
+        several => Err(several.iter().fold(
+            CommandError::usage(format!("{} datasets are at `{name}`", several.len())),
+            |error, one| {
+                error.hint(format!(
+                    "`{}` is that of `{}` in `{}`",
+                    one.id, one.workspace, one.environment
+                ))
+            },
+        )),
+    }
+}
+
+fn describe(
+    cluster: &Cluster,
+    id: &str,
+    format: DataFormat,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let details = cluster.call(async |client| {
+        client
+            .get_dataset(GetDatasetRequest { id: id.to_owned() })
+            .await
+    })?;
+    let herd = details
+        .dataset
+        .as_ref()
+        .map(|dataset| dataset.herd.clone())
+        .unwrap_or_default();
+    let access = CheckAccessRequest {
+        action: "read:runs".to_owned(),
+        herd,
+    };
+    let mut runs = Vec::new();
+    if cluster
+        .call(async |client| client.check_access(access.clone()).await)?
+        .allowed
+    {
+        let request = ListDatasetRunsRequest {
+            id: id.to_owned(),
+            page_size: RUNS,
+            page_token: String::new(),
+        };
+        runs = cluster
+            .call(async |client| client.list_dataset_runs(request.clone()).await)?
+            .runs;
+    }
+    match format {
+        DataFormat::Json => shell.print_json(
+            &serde_json::json!({ "details": json::value(&details), "runs": json::list(&runs) }),
+        )?,
+        DataFormat::Human => shell.print(&render::cluster::dataset(&details, &runs)),
+    }
+    Ok(Exit::Ok)
+}
+
+fn annotation(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=')
+        .map(|(name, text)| (name.to_owned(), text.to_owned()))
+        .ok_or("write `NAME=TEXT`, or `NAME=` to remove it")
+}
+
+fn annotate(
+    cluster: &Cluster,
+    request: SetAnnotationRequest,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let what = format!("the annotation `{}`", request.name);
+    if request.text.is_empty() {
+        let request = RemoveAnnotationRequest {
+            id: request.id,
+            name: request.name,
+        };
+        cluster.call(async |client| client.remove_annotation(request.clone()).await)?;
+        shell.status(Tone::Good, "Removed", &what);
+    } else {
+        cluster.call(async |client| client.set_annotation(request.clone()).await)?;
+        shell.status(Tone::Good, "Stored", &what);
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,170 @@
+//! `runi cluster config`: gives a variable or a limit another value in the cluster, until a date.
+
+use crate::cli::{DataFormat, Global};
+use crate::cluster::Cluster;
+use crate::commands::cluster::gitops::WorkspaceArgs;
+use crate::commands::runs::trigger::target;
+use crate::error::{CommandError, Exit};
+use crate::render::cluster::time;
+use crate::render::text::table;
+use crate::shell::{Shell, Tone};
+use clap::{Args, Subcommand};
+use prost_types::Timestamp;
+use runi_api::json;
+use runi_api::v1::{ListOverridesRequest, Override, RemoveOverrideRequest, SetOverrideRequest};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Override a variable or a limit until a date
+    Set(SetArgs),
+    /// List the overrides of an environment
+    #[command(after_help = "Examples:\n  runi cluster config list --env prod")]
+    List {
+        /// Output format
+        #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+        format: DataFormat,
+        #[command(flatten)]
+        of: WorkspaceArgs,
+    },
+    /// End an override now
+    #[command(after_help = "Examples:\n  runi cluster config unset clean-orders.memory")]
+    Unset(NameArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NameArgs {
+    /// A variable of Runi.toml, SCENARIO.cpu or SCENARIO.memory
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    #[command(flatten)]
+    pub of: WorkspaceArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Runs that start from now on get the value. It starts no run; `runi runs trigger` does.\n\nExamples:\n  runi cluster config set least 0.7 --until 2027-01-31 --env prod\n  runi cluster config set clean-orders.memory 4GiB --until 2027-01-31T06:00:00Z --reason INC-47"
+)]
+pub(crate) struct SetArgs {
+    #[command(flatten)]
+    pub name: NameArgs,
+    /// Value of the type of the variable, or an amount such as 2 or 4GiB
+    #[arg(value_name = "VALUE", allow_negative_numbers = true)]
+    pub value: String,
+    /// Last day in UTC, or the time at which it ends
+    #[arg(long, value_name = "DATE", value_parser = end)]
+    pub until: Timestamp,
+    /// Why, for your colleagues and the audit log
+    #[arg(long, value_name = "TEXT")]
+    pub reason: Option<String>,
+}
+
+/// A time, or the first moment of a day in UTC.
+pub(crate) fn start(text: &str) -> Result<Timestamp, &'static str> {
+    text.parse()
+        .map_err(|_| "write a day such as `2027-01-31`, or a time such as `2027-01-31T06:00:00Z`")
+}
+
+/// A time, or the first moment after a day in UTC.
+pub(crate) fn end(text: &str) -> Result<Timestamp, &'static str> {
+    let day = if text.contains(':') { 0 } else { 24 * 3600 };
+    start(text).map(|time| Timestamp {
+        seconds: time.seconds.saturating_add(day),
+        ..time
+    })
+}
+
+impl NameArgs {
+    /// The scenario, which is empty for a variable, and the name.
+    fn parts(&self) -> (String, String) {
+        let (scenario, name) = self.name.rsplit_once('.').unwrap_or(("", &self.name));
+        (scenario.to_owned(), name.to_owned())
+    }
+}
+
+impl ConfigCommand {
+    pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+        let (Self::Set(SetArgs {
+            name: NameArgs { of, .. },
+            ..
+        })
+        | Self::List { of, .. }
+        | Self::Unset(NameArgs { of, .. })) = self;
+        let (workspace, environment) = target(of.workspace.as_ref(), global)?;
+        let cluster = Cluster::connect()?;
+        match self {
+            Self::Set(args) => {
+                let ((scenario, name), reason) =
+                    (args.name.parts(), args.reason.clone().unwrap_or_default());
+                let wanted = Override {
+                    name,
+                    scenario,
+                    value: args.value.clone(),
+                    until: Some(args.until),
+                    reason,
+                    ..Override::default()
+                };
+                let request = SetOverrideRequest {
+                    workspace,
+                    environment,
+                    r#override: Some(wanted),
+                };
+                let set =
+                    cluster.call(async |client| client.set_override(request.clone()).await)?;
+                shell.status(
+                    Tone::Good,
+                    "Set",
+                    &format!("{set}, for the next runs of `{}`", set.herds.join("`, `")),
+                );
+            }
+            Self::List { format, .. } => {
+                let request = ListOverridesRequest {
+                    workspace,
+                    environment,
+                };
+                let overrides = cluster
+                    .call(async |client| client.list_overrides(request.clone()).await)?
+                    .overrides;
+                let row = |one: Override| {
+                    vec![
+                        one.key(),
+                        one.value,
+                        time(one.until),
+                        one.herds.join(", "),
+                        one.by,
+                        one.reason,
+                    ]
+                };
+                match format {
+                    DataFormat::Json => shell.print_json(&json::list(&overrides))?,
+                    DataFormat::Human => {
+                        let rows: Vec<_> = overrides.into_iter().map(row).collect();
+                        shell.print(&table(
+                            &["name", "value", "until", "herds", "by", "reason"],
+                            &[],
+                            &rows,
+                        ));
+                    }
+                }
+            }
+            Self::Unset(args) => {
+                let (scenario, name) = args.parts();
+                let request = RemoveOverrideRequest {
+                    workspace,
+                    environment,
+                    name,
+                    scenario,
+                };
+                cluster.call(async |client| client.remove_override(request.clone()).await)?;
+                shell.status(
+                    Tone::Good,
+                    "Removed",
+                    &format!(
+                        "the override; the next runs get `{}` as the workspace declares it",
+                        args.name
+                    ),
+                );
+            }
+        }
+        Ok(Exit::Ok)
+    }
+}

@@ -1,0 +1,98 @@
+//! `runi cluster evidence`: exports what the cluster has recorded, by the controls of a framework.
+
+use crate::cluster::Cluster;
+use crate::commands::cluster::config::{end, start};
+use crate::comparison::now;
+use crate::error::{CommandError, Exit};
+use crate::render::evidence::{Framework, Report, oscal};
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
+use prost_types::Timestamp;
+use runi_api::v1::CollectEvidenceRequest;
+
+const DAY: i64 = 24 * 3600;
+/// The length of the period if nobody names its start, in days.
+const DAYS: i64 = 90;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "This is evidence for an auditor. It does not say that anybody complies. The exit code is 3 if somebody has changed the audit log.\n\nExamples:\n  runi cluster evidence --framework soc2\n  runi cluster evidence --framework gdpr --herd finance\n  runi cluster evidence --framework iso27001 --from 2026-01-01 --until 2026-03-31 --format oscal"
+)]
+pub(crate) struct EvidenceArgs {
+    /// Whose controls the evidence is sorted by
+    #[arg(long, value_enum, value_name = "NAME")]
+    pub framework: Framework,
+    /// First day of the period in UTC, or its first moment (default: 90 days before its end)
+    #[arg(long, value_name = "DATE", value_parser = start)]
+    pub from: Option<Timestamp>,
+    /// Last day of the period in UTC, or the time at which it ends (default: today)
+    #[arg(long, value_name = "DATE", value_parser = end)]
+    pub until: Option<Timestamp>,
+    /// Only what is about this herd; needs a role that can `read:audit` in it
+    #[arg(long, value_name = "HERD", value_parser = NonEmptyStringValueParser::new())]
+    pub herd: Option<String>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = EvidenceFormat::Human, value_name = "FORMAT")]
+    pub format: EvidenceFormat,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum EvidenceFormat {
+    /// Text
+    Human,
+    /// JSON
+    Json,
+    /// Assessment results of OSCAL, as JSON
+    Oscal,
+}
+
+pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let end = args.until.unwrap_or(Timestamp {
+        seconds: (now() / DAY + 1) * DAY,
+        nanos: 0,
+    });
+    let start = args.from.unwrap_or(Timestamp {
+        seconds: end.seconds.saturating_sub(DAYS * DAY),
+        ..end
+    });
+    let (herd, personal_data) = (
+        args.herd.clone().unwrap_or_default(),
+        args.framework.needs("personal-data"),
+    );
+    let request = CollectEvidenceRequest {
+        start: Some(start),
+        end: Some(end),
+        herd,
+        personal_data,
+    };
+    let evidence =
+        Cluster::connect()?.call(async |client| client.collect_evidence(request.clone()).await)?;
+    let report = Report::new(args.framework, &request, evidence);
+    match args.format {
+        EvidenceFormat::Human => shell.print(&report.to_text()),
+        EvidenceFormat::Json => shell.print_json(&report)?,
+        EvidenceFormat::Oscal => shell.print_json(&oscal(&report))?,
+    }
+    if report.damaged > 0 {
+        shell.status(
+            Tone::Bad,
+            "Failed",
+            &format!(
+                "to verify the audit log: somebody has changed {}",
+                plural(u64::from(report.damaged), "record")
+            ),
+        );
+        return Ok(Exit::Differences);
+    }
+    shell.status(
+        Tone::Good,
+        "Exported",
+        &format!(
+            "evidence for {}",
+            plural(report.controls.len() as u64, "control")
+        ),
+    );
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,303 @@
+//! `runi cluster gitops`: lets the cluster follow a branch.
+
+mod build;
+
+use crate::cli::{DataFormat, Global};
+use crate::cluster::Cluster;
+use crate::commands::cluster::auth::token::seconds;
+use crate::commands::runs::trigger::target;
+use crate::error::{CommandError, Exit};
+use crate::render::text::{indent, table};
+use crate::shell::{Shell, Tone};
+use clap::{Args, Subcommand};
+use runi_api::json;
+use runi_api::v1::progress::State;
+use runi_api::v1::{
+    AddRepositoryRequest, ListRepositoriesRequest, Progress, RemoveRepositoryRequest, Repository,
+    SyncRepositoryRequest,
+};
+use std::time::Duration;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum GitopsCommand {
+    /// Let the cluster apply each new commit of a branch
+    Add(AddArgs),
+    /// Show how far the cluster has followed its branches
+    #[command(
+        after_help = "Examples:\n  runi cluster gitops list\n  runi cluster gitops list --format json"
+    )]
+    List {
+        /// Output format
+        #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+        format: DataFormat,
+    },
+    /// Look at a branch now, and wait for the result
+    Sync(SyncArgs),
+    /// Stop following a branch; what was applied goes on
+    #[command(after_help = "Examples:\n  runi cluster gitops remove --env prod")]
+    Remove(WorkspaceArgs),
+    #[command(hide = true)]
+    Build(build::BuildArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WorkspaceArgs {
+    /// Workspace (default: that of the current directory)
+    #[arg(long, value_name = "NAME")]
+    pub workspace: Option<String>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The cluster builds and tests each commit in isolation. A commit that fails changes nothing.\n\nExamples:\n  runi cluster gitops add https://github.com/acme/orders.git\n  runi cluster gitops add https://github.com/acme/all.git --branch release --subdirectory orders --env prod\n  runi cluster gitops add https://github.com/acme/orders.git --as deployer --secret finance/git"
+)]
+pub(crate) struct AddArgs {
+    /// HTTPS address of the repository
+    #[arg(value_name = "URL")]
+    pub url: String,
+    /// Branch to follow
+    #[arg(long, value_name = "NAME", default_value = "main")]
+    pub branch: String,
+    /// Directory of the workspace in the repository
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    pub subdirectory: String,
+    /// Secret of the cluster with a token, or with USER:PASSWORD
+    #[arg(long, value_name = "HERD/NAME")]
+    pub secret: Option<String>,
+    /// Account whose permissions the commits get (default: yours)
+    #[arg(long = "as", value_name = "ACCOUNT")]
+    pub account: Option<String>,
+    /// How often the cluster looks at the branch
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = seconds)]
+    pub every: u32,
+    #[command(flatten)]
+    pub of: WorkspaceArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The exit code is 0 if the newest commit is applied, 1 if it is not, and 4 if the cluster cannot read the branch.\n\nExamples:\n  runi cluster gitops sync\n  runi cluster gitops sync --env prod --remove 3f2a91c0ffee"
+)]
+pub(crate) struct SyncArgs {
+    /// Apply this commit although somebody has rewritten the branch
+    #[arg(long, value_name = "COMMIT")]
+    pub force: Option<String>,
+    /// Let this commit remove scenarios and herds
+    #[arg(long, value_name = "COMMIT")]
+    pub remove: Option<String>,
+    #[command(flatten)]
+    pub of: WorkspaceArgs,
+}
+
+impl GitopsCommand {
+    pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+        match self {
+            Self::Add(args) => add(args, global, shell),
+            Self::List { format } => list(*format, shell),
+            Self::Sync(args) => sync(args, global, shell),
+            Self::Remove(of) => {
+                let (workspace, environment) = target(of.workspace.as_ref(), global)?;
+                let request = RemoveRepositoryRequest {
+                    workspace,
+                    environment,
+                };
+                let removed = Cluster::connect()?
+                    .call(async |client| client.remove_repository(request.clone()).await)?;
+                shell.status(
+                    Tone::Good,
+                    "Removed",
+                    &format!(
+                        "`{}` of {}; what was applied goes on",
+                        removed.branch, removed.url
+                    ),
+                );
+                Ok(Exit::Ok)
+            }
+            Self::Build(args) => build::exec(args, global, shell),
+        }
+    }
+}
+
+fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
+    let directory = args
+        .subdirectory
+        .trim_start_matches("./")
+        .trim_end_matches('/');
+    let repository = Repository {
+        workspace,
+        environment,
+        url: args.url.clone(),
+        branch: args.branch.clone(),
+        directory: if directory == "." {
+            String::new()
+        } else {
+            directory.to_owned()
+        },
+        secret: args
+            .secret
+            .as_deref()
+            .unwrap_or_default()
+            .trim_start_matches("secret://")
+            .to_owned(),
+        account: args.account.clone().unwrap_or_default(),
+        every: args.every,
+        ..Repository::default()
+    };
+    let request = AddRepositoryRequest {
+        repository: Some(repository),
+    };
+    let Repository {
+        workspace,
+        environment,
+        url,
+        branch,
+        account,
+        ..
+    } = Cluster::connect()?.call(async |client| client.add_repository(request.clone()).await)?;
+    shell.status(
+        Tone::Good,
+        "Following",
+        &format!("`{branch}` of {url} for `{workspace}` in `{environment}`, as `{account}`"),
+    );
+    shell.help("`runi cluster gitops list` shows how far the cluster is");
+    Ok(Exit::Ok)
+}
+
+fn repositories(cluster: &Cluster) -> Result<Vec<Repository>, CommandError> {
+    Ok(cluster
+        .call(async |client| client.list_repositories(ListRepositoriesRequest {}).await)?
+        .repositories)
+}
+
+fn short(commit: &str) -> String {
+    if commit.is_empty() {
+        "-".to_owned()
+    } else {
+        format!("{commit:.12}")
+    }
+}
+
+/// One word, and what people have to know about it.
+fn state(progress: &Progress) -> (String, &str) {
+    match progress.state() {
+        _ if !progress.unreachable.is_empty() => ("unreachable".to_owned(), &progress.unreachable),
+        State::Unspecified => ("new".to_owned(), ""),
+        state => (state.as_str_name().to_lowercase(), &progress.reason),
+    }
+}
+
+fn list(format: DataFormat, shell: &Shell) -> Result<Exit, CommandError> {
+    let repositories = repositories(&Cluster::connect()?)?;
+    if format == DataFormat::Json {
+        shell.print_json(&json::list(&repositories))?;
+        return Ok(Exit::Ok);
+    }
+    let (mut rows, mut reasons) = (Vec::new(), String::new());
+    for Repository {
+        workspace,
+        environment,
+        url,
+        branch,
+        progress,
+        ..
+    } in repositories
+    {
+        let progress = progress.unwrap_or_default();
+        let (word, reason) = state(&progress);
+        if !reason.is_empty() {
+            reasons.push_str(&format!(
+                "\n`{workspace}` in `{environment}`:\n{}\n",
+                indent(reason, 2).trim_end()
+            ));
+        }
+        rows.push(vec![
+            workspace,
+            environment,
+            url,
+            branch,
+            short(&progress.head),
+            word,
+            short(&progress.applied),
+        ]);
+    }
+    shell.print(
+        &(table(
+            &[
+                "workspace",
+                "env",
+                "repository",
+                "branch",
+                "commit",
+                "state",
+                "last applied",
+            ],
+            &[],
+            &rows,
+        ) + &reasons),
+    );
+    Ok(Exit::Ok)
+}
+
+fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let (workspace, environment) = target(args.of.workspace.as_ref(), global)?;
+    let (force, remove) = (
+        args.force.clone().unwrap_or_default(),
+        args.remove.clone().unwrap_or_default(),
+    );
+    let (cluster, request) = (
+        Cluster::connect()?,
+        SyncRepositoryRequest {
+            workspace,
+            environment,
+            force,
+            remove,
+        },
+    );
+    let asked = cluster.call(async |client| client.sync_repository(request.clone()).await)?;
+    shell.status(
+        Tone::Note,
+        "Fetching",
+        &format!("`{}` of {}", asked.branch, asked.url),
+    );
+    let progress = loop {
+        let now = repositories(&cluster)?
+            .into_iter()
+            .find(|now| now.id == asked.id);
+        let progress = now
+            .ok_or_else(|| CommandError::problems("somebody has removed the repository"))?
+            .progress
+            .unwrap_or_default();
+        if progress.answered >= asked.requests {
+            break progress;
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    };
+    if !progress.unreachable.is_empty() {
+        return Err(CommandError::environment(format!(
+            "the cluster cannot read the branch: {}",
+            progress.unreachable
+        )));
+    }
+    if progress.state() != State::Applied {
+        shell.status(
+            Tone::Bad,
+            "Stopped",
+            &format!(
+                "before the commit {}; the cluster runs what it ran before",
+                short(&progress.head)
+            ),
+        );
+        shell.error_text(&progress.reason);
+        return Ok(Exit::Problems);
+    }
+    shell.status(
+        Tone::Good,
+        "Applied",
+        &format!(
+            "the commit {}; `runi runs ps` shows its runs",
+            short(&progress.head)
+        ),
+    );
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,358 @@
+//! The `runi cluster` subcommands that manage nodes and backups.
+
+use crate::cli::{DataFormat, FormatArgs, Global};
+use crate::cluster::Cluster;
+use crate::commands::cluster::agent::{StateArgs, invitation, runtime};
+use crate::error::{CommandError, Exit};
+use crate::render::text::{bytes, plural, table};
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_api::Invitation;
+use runi_api::v1::{
+    Agent, BackupRequest, CreateJoinTokenRequest, DrainMachineRequest, GetStatusRequest, Member,
+    RemoveMachineRequest, RevokeJoinTokensRequest,
+};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "`runi up --join` and `runi cluster agent --join` join and start in one step.\n\nExamples:\n  runi cluster join member.token --state /var/lib/runi\n  runi cluster join --agent runi-join-eyJhZGR…"
+)]
+pub(crate) struct JoinArgs {
+    /// The text that `runi cluster join-token` has printed, or a file that contains it
+    #[arg(value_name = "TOKEN|FILE", value_parser = invitation)]
+    pub token: Invitation,
+    /// Only run scenarios, with `runi cluster agent`
+    #[arg(long)]
+    pub agent: bool,
+    #[command(flatten)]
+    pub machine: StateArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Runi ends on this machine, and its keys and its copy of the state are removed. This needs no account. For a machine that is gone, use `runi cluster remove`.\n\nExamples:\n  runi cluster leave"
+)]
+pub(crate) struct LeaveArgs {
+    /// Directory for the files of this machine (default: ~/.local/state/runi/cluster)
+    #[arg(long, value_name = "DIR")]
+    pub state: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The file contains the keys of the cluster, so whoever has it can read all secrets.\n\nExamples:\n  runi cluster backup monday.backup"
+)]
+pub(crate) struct BackupArgs {
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Accounts, secrets, scenarios and agents stay valid. Other members have to join again.\n\nExamples:\n  runi cluster restore monday.backup --state /var/lib/runi && runi up --state /var/lib/runi"
+)]
+pub(crate) struct RestoreArgs {
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+    #[command(flatten)]
+    pub machine: StateArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Members store the state of the cluster. It works while more than half of them do, so use 1, 3 or 5. Agents only run scenarios.\n\nExamples:\n  runi cluster join-token\n  runi cluster join-token --agent\n  runi cluster join-token --agent --herd finance --herd shop\n  runi cluster join-token --revoke"
+)]
+pub(crate) struct JoinTokenArgs {
+    /// For machines that only run scenarios, with `runi cluster agent`
+    #[arg(long)]
+    pub agent: bool,
+    /// Herd whose scenarios the machine may run (default: all herds)
+    #[arg(long = "herd", value_name = "HERD", requires = "agent")]
+    pub herds: Vec<String>,
+    /// End all tokens with which machines can join, such as after one was stolen
+    #[arg(long, conflicts_with = "agent")]
+    pub revoke: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "This is for a machine that is gone; on one that works, use `runi cluster leave`. To join again, it needs an empty directory and a token. If it was stolen, also use `runi cluster join-token --revoke`.\n\nExamples:\n  runi cluster remove node-3"
+)]
+pub(crate) struct RemoveArgs {
+    /// Name of the machine
+    #[arg(value_name = "NAME")]
+    pub name: String,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Runs that have started go on.\n\nExamples:\n  runi cluster drain node-3 --wait\n  runi cluster drain node-3 --undo"
+)]
+pub(crate) struct DrainArgs {
+    /// Name of the machine
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Let it start runs again
+    #[arg(long)]
+    pub undo: bool,
+    /// Wait until its runs have ended
+    #[arg(long, conflicts_with = "undo")]
+    pub wait: bool,
+}
+
+pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let status =
+        Cluster::connect()?.call(async |client| client.get_status(GetStatusRequest {}).await)?;
+    if args.format == DataFormat::Json {
+        return shell
+            .print_json(&runi_api::json::value(&status))
+            .map(|()| Exit::Ok);
+    }
+    let member = |member: Member| {
+        let role = match (member.leader, member.connected) {
+            (true, _) => "leader",
+            (false, true) => "member",
+            (false, false) => "member, does not answer",
+        };
+        let disk = if member.disk_full {
+            ", disk is full"
+        } else {
+            ""
+        };
+        vec![member.name, format!("{role}{disk}"), member.address]
+    };
+    shell.print(&table(
+        &["name", "role", "address"],
+        &[],
+        &status.members.into_iter().map(member).collect::<Vec<_>>(),
+    ));
+    shell.print("");
+    shell.print(&table(
+        &[
+            "agent",
+            "connected",
+            "cores",
+            "memory",
+            "data",
+            "labels",
+            "taints",
+        ],
+        &[false, false, true, true],
+        &status.agents.into_iter().map(agent).collect::<Vec<_>>(),
+    ));
+    crate::commands::up::autoscale::print(&status.growth.unwrap_or_default(), shell);
+    Ok(Exit::Ok)
+}
+
+pub(super) fn join_token(args: &JoinTokenArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    if args.revoke {
+        Cluster::connect()?
+            .call(async |client| client.revoke_join_tokens(RevokeJoinTokensRequest {}).await)?;
+        shell.status(
+                    Tone::Good,
+                    "Revoked",
+                    "all tokens with which machines can join; `runi cluster status` lists those that have joined",
+                );
+        return Ok(Exit::Ok);
+    }
+
+    let request = CreateJoinTokenRequest {
+        only_agent: args.agent,
+        herds: args.herds.clone(),
+    };
+    shell.print(
+        &Cluster::connect()?
+            .call(async |client| client.create_join_token(request.clone()).await)?
+            .token,
+    );
+    Ok(Exit::Ok)
+}
+
+pub(super) fn join(args: &JoinArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let (directory, name) = (args.machine.directory(global)?, args.machine.name());
+    runtime()?.block_on(runi_cluster::join(
+        &directory,
+        &name,
+        &args.token,
+        !args.agent,
+    ))?;
+    let start = if args.agent {
+        "cluster agent"
+    } else {
+        "up --listen 0.0.0.0:7411 --address HOST"
+    };
+    shell.status(
+        Tone::Good,
+        "Joined",
+        &format!(
+            "as `{name}`; `runi {start} --state {}` starts it",
+            directory.display()
+        ),
+    );
+    Ok(Exit::Ok)
+}
+
+pub(super) fn leave(
+    args: &LeaveArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let directory = StateArgs {
+        name: None,
+        state: args.state.clone(),
+    }
+    .directory(global)?;
+    let waiting = |runs| {
+        shell.status(
+            Tone::Note,
+            "Waiting",
+            &format!("for the end of {}", plural(runs, "run")),
+        )
+    };
+    let name = runtime()?.block_on(runi_cluster::leave(&directory, waiting))?;
+    shell.status(Tone::Good, "Left", &format!("the cluster as `{name}`"));
+    Ok(Exit::Ok)
+}
+
+pub(super) fn drain(args: &DrainArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let cluster = Cluster::connect()?;
+    let request = DrainMachineRequest {
+        name: args.name.clone(),
+        undo: args.undo,
+    };
+    cluster.call(async |client| client.drain_machine(request.clone()).await)?;
+    let is_busy =
+        |agent: &Agent| agent.name == args.name && agent.used.is_some_and(|used| used.memory > 0);
+    while args.wait
+        && cluster
+            .call(async |client| client.get_status(GetStatusRequest {}).await)?
+            .agents
+            .iter()
+            .any(is_busy)
+    {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    let (word, effect) = if args.undo {
+        ("Resumed", "runs again")
+    } else {
+        ("Drained", "no more runs")
+    };
+    shell.status(
+        Tone::Good,
+        word,
+        &format!("`{}`; it starts {effect}", args.name),
+    );
+    Ok(Exit::Ok)
+}
+
+pub(super) fn remove(args: &RemoveArgs, shell: &Shell) -> Result<Exit, CommandError> {
+    let request = RemoveMachineRequest {
+        name: args.name.clone(),
+    };
+    Cluster::connect()?.call(async |client| client.remove_machine(request.clone()).await)?;
+    shell.status(Tone::Good, "Removed", &format!("`{}`", args.name));
+    Ok(Exit::Ok)
+}
+
+pub(super) fn backup(
+    args: &BackupArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let file = global.directory().join(&args.file);
+    let size = download_backup(&Cluster::connect()?, &file)?;
+    shell.status(
+        Tone::Good,
+        "Copied",
+        &format!("{} to `{}`", bytes(size), file.display()),
+    );
+    Ok(Exit::Ok)
+}
+
+pub(super) fn restore(
+    args: &RestoreArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let directory = args.machine.directory(global)?;
+    runi_cluster::restore(
+        &global.directory().join(&args.file),
+        &directory,
+        &args.machine.name(),
+    )?;
+    shell.status(
+        Tone::Good,
+        "Restored",
+        &format!(
+            "`{}`; `runi up --state {0}` starts the cluster",
+            directory.display()
+        ),
+    );
+    shell.warn("accounts, tokens and secrets are as they were at the time of the backup");
+    shell.help("revoke and set again what has changed since; with an earlier key for masks, tables would get other hashes");
+    shell.help(
+                    "stop all old machines first, because their streams go on; if the address changes, start agents with a new `--join`",
+                );
+    Ok(Exit::Ok)
+}
+
+/// Returns the size in bytes. An incomplete copy gets no name.
+fn download_backup(cluster: &Cluster, path: &Path) -> Result<u64, CommandError> {
+    let directory = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty())
+        .unwrap_or(Path::new("."));
+    let io = || CommandError::io("write", path);
+    // Only the owner may read a temporary file.
+    let mut file = tempfile::NamedTempFile::new_in(directory).map_err(io())?;
+    let (mut size, mut written) = (0, Ok(()));
+    cluster.read(
+        async |client| client.backup(BackupRequest {}).await,
+        |part| {
+            size += part.content.len() as u64;
+            written = std::mem::replace(&mut written, Ok(()))
+                .and_then(|()| file.write_all(&part.content));
+        },
+    )?;
+    written
+        .and_then(|()| file.as_file().sync_all())
+        .map_err(io())?;
+    file.persist_noclobber(path)
+        .map_err(|error| error.error)
+        .map_err(io())?;
+    Ok(size)
+}
+
+fn agent(agent: Agent) -> Vec<String> {
+    let (used, capacity) = (
+        agent.used.unwrap_or_default(),
+        agent.capacity.unwrap_or_default(),
+    );
+    let mut labels: Vec<String> = agent
+        .labels
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    labels.sort();
+    vec![
+        agent.name,
+        match (agent.connected, agent.drained) {
+            (true, true) => "drained",
+            (true, false) => "yes",
+            (false, _) => "no",
+        }
+        .to_owned(),
+        format!(
+            "{} of {}",
+            used.cpu_milli as f64 / 1000.0,
+            capacity.cpu_milli as f64 / 1000.0
+        ),
+        format!("{} of {} MiB", used.memory >> 20, capacity.memory >> 20),
+        agent.herds.join(" ").replace('*', "all herds"),
+        labels.join(" "),
+        agent.taints.join(" "),
+    ]
+}

@@ -1,0 +1,93 @@
+//! `runi cluster rollback`: makes the cluster run an earlier version of the workspace again.
+
+use crate::cli::Global;
+use crate::cluster::Cluster;
+use crate::commands::apply::execute;
+use crate::commands::runs::trigger::target;
+use crate::error::{CommandError, Exit};
+use crate::render::cluster::time;
+use crate::render::text::table;
+use crate::shell::Shell;
+use clap::Args;
+use runi_api::v1::{ListReleasesRequest, MakePlanRequest};
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Without an option, the version before the current one runs again. The cluster has all artifacts, so this needs no repository.\n\nExamples:\n  runi cluster rollback\n  runi cluster rollback --list\n  runi cluster rollback --to sha256:3f2a --env prod"
+)]
+pub(crate) struct RollbackArgs {
+    /// Only list the versions that were applied
+    #[arg(long, conflicts_with = "to")]
+    pub list: bool,
+    /// Digest of the version, or its beginning
+    #[arg(long, value_name = "DIGEST")]
+    pub to: Option<String>,
+    /// Workspace (default: that of the current directory)
+    #[arg(long, value_name = "NAME")]
+    pub workspace: Option<String>,
+    /// Also remove scenarios and herds that the earlier version does not declare
+    #[arg(long)]
+    pub remove: bool,
+    /// Wait until all runs have ended
+    #[arg(long)]
+    pub wait: bool,
+}
+
+pub(super) fn exec(
+    args: &RollbackArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let (workspace, environment) = target(args.workspace.as_ref(), global)?;
+    let cluster = Cluster::connect()?;
+    let request = ListReleasesRequest {
+        workspace: workspace.clone(),
+        environment: environment.clone(),
+    };
+    let releases = cluster
+        .call(async |client| client.list_releases(request.clone()).await)?
+        .releases;
+    if args.list {
+        let row = |release: &runi_api::v1::Release| {
+            vec![
+                time(release.time),
+                release.by.clone(),
+                release.artifact.clone(),
+            ]
+        };
+        shell.print(&table(
+            &["applied", "by", "version"],
+            &[],
+            &releases.iter().map(row).collect::<Vec<_>>(),
+        ));
+        return Ok(Exit::Ok);
+    }
+    let current = releases
+        .first()
+        .map(|release| release.artifact.clone())
+        .unwrap_or_default();
+    let wanted = releases.iter().find(|release| match &args.to {
+        Some(digest) => {
+            release.artifact.starts_with(digest)
+                || release
+                    .artifact
+                    .trim_start_matches("sha256:")
+                    .starts_with(digest)
+        }
+        None => release.artifact != current,
+    });
+    let wanted = wanted.ok_or_else(|| {
+        CommandError::usage(format!(
+            "the cluster has no such version of `{workspace}` in `{environment}`"
+        ))
+        .hint("`runi cluster rollback --list` shows all versions")
+    })?;
+    // The failures of other scenarios must not be in the way.
+    let request = MakePlanRequest {
+        artifact: wanted.artifact.clone(),
+        environment,
+        keep_drift: true,
+    };
+    let plan = cluster.call(async |client| client.make_plan(request.clone()).await)?;
+    execute(&cluster, plan, args.remove, args.wait, shell)
+}

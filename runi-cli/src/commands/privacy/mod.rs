@@ -1,0 +1,73 @@
+//! `runi privacy`: shows where sensitive fields go, and the record of processing activities.
+
+mod decrypt;
+pub(super) mod erase;
+
+use crate::cli::Global;
+use crate::comparison;
+use crate::error::{CommandError, Exit};
+use crate::render::privacy::{to_html, to_text};
+use crate::shell::Shell;
+use crate::workspace;
+use clap::{Args, Subcommand, ValueEnum};
+use runi_lang::privacy::PrivacyReport;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The second part is the record of processing activities (GDPR, article 30). The table [privacy] of Runi.toml or of a herd has what only people know: controller, officer, purpose, subjects, recipients, transfers, measures.\n\nExamples:\n  runi privacy\n  runi privacy --env prod --format html > privacy.html"
+)]
+pub(crate) struct PrivacyArgs {
+    #[command(subcommand)]
+    pub command: Option<PrivacyCommand>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = PrivacyFormat::Human, value_name = "FORMAT")]
+    pub format: PrivacyFormat,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum PrivacyFormat {
+    /// Text
+    Human,
+    /// JSON
+    Json,
+    /// An HTML page
+    Html,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PrivacyCommand {
+    /// Print an output with its encrypted fields in plain text
+    Decrypt(decrypt::DecryptArgs),
+    /// Remove the rows of a person from all outputs
+    Erase(erase::EraseArgs),
+}
+
+impl PrivacyCommand {
+    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+        match self {
+            Self::Decrypt(args) => decrypt::exec(args, global, shell),
+            Self::Erase(args) => erase::exec(args, global, shell),
+        }
+    }
+}
+
+pub(super) fn exec(
+    args: &PrivacyArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    if let Some(command) = &args.command {
+        return command.exec(global, shell);
+    }
+
+    let is_json = args.format == PrivacyFormat::Json;
+    let (mut workspace, pipelines) = workspace::select_pipelines(global, &[], is_json, shell)?;
+    let checked = workspace.check(workspace::engine)?;
+    let report = PrivacyReport::new(&workspace, &pipelines, &checked, comparison::today());
+    match args.format {
+        PrivacyFormat::Human => shell.print(to_text(&report).trim_end()),
+        PrivacyFormat::Json => shell.print_json(&report)?,
+        PrivacyFormat::Html => shell.print(&to_html(&report)),
+    }
+    Ok(Exit::Ok)
+}

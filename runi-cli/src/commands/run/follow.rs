@@ -1,0 +1,101 @@
+//! `runi run --follow`: keeps streams running, and prints a line for each batch.
+
+use crate::commands::run::RunArgs;
+use crate::error::{CommandError, Exit};
+use crate::render::run::batch_line;
+use crate::shell::{Shell, Tone};
+use crate::telemetry::Exports;
+use runi_engine::run::{RunOptions, follow};
+use runi_model::ir::Pipeline;
+use runi_model::scalar::Duration;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Refuses the flags that do not fit the selected scenarios.
+pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), CommandError> {
+    let stream = pipelines.iter().find(|pipeline| pipeline.stream.is_some());
+    if let Some(stream) = stream.filter(|_| args.rerun.is_some()) {
+        let error = CommandError::usage(format!(
+            "`{}` is a stream, so `--rerun` cannot repeat it",
+            stream.slug
+        ));
+        return Err(error.hint("delete its outputs to start anew, or name the other scenarios"));
+    }
+    // Without names, the command follows the streams among all scenarios.
+    let needs_all = args.follow && !args.scenarios.is_empty()
+        || (args.follow || args.close) && stream.is_none();
+    match pipelines
+        .iter()
+        .find(|pipeline| needs_all && pipeline.stream.is_none())
+    {
+        Some(batch) => Err(
+            CommandError::usage(format!("`{}` is not a stream", batch.slug))
+                .hint("write `stream=true` in a source into which files arrive"),
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Each stream has a thread. If one of them cannot go on, all stop, so that whoever has started the command notices it.
+pub(crate) fn exec(
+    pipelines: &[Pipeline],
+    options: &RunOptions,
+    is_json: bool,
+    exports: &mut Exports<'_>,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let (sender, batches) = std::sync::mpsc::sync_channel(1);
+    std::thread::scope(|scope| {
+        let mut streams = Vec::new();
+        for pipeline in pipelines
+            .iter()
+            .filter(|pipeline| pipeline.stream.is_some())
+        {
+            shell.status(
+                Tone::Note,
+                "Following",
+                &format!("`{}`; Ctrl-C stops it", pipeline.slug),
+            );
+            let sender = sender.clone();
+            streams.push(scope.spawn(move || {
+                // The receiver lives longer than all streams.
+                let blame = follow(pipeline, options, &mut |outcome, wait| {
+                    _ = sender.send((outcome, wait))
+                });
+                options.interrupt.store(true, Relaxed);
+                blame
+            }));
+        }
+        drop(sender);
+        for (outcome, wait) in batches {
+            exports.batch(&outcome.record);
+            match serde_json::to_string(&outcome.record) {
+                Ok(json) if is_json => shell.print(&format!("{json}\n")),
+                _ => shell.print(&batch_line(&outcome.record)),
+            }
+            outcome
+                .log_error
+                .iter()
+                .chain(&outcome.error)
+                .for_each(|error| _ = shell.error(&error.into()));
+            if let Some(wait) = wait {
+                shell.status(
+                    Tone::Warn,
+                    "Retrying",
+                    &format!(
+                        "`{}` in {}",
+                        outcome.record.slug,
+                        Duration {
+                            ms: wait.as_millis() as u64
+                        }
+                    ),
+                );
+            }
+        }
+        let exits = streams.into_iter().filter_map(|stream| {
+            stream
+                .join()
+                .map_or(Some(Exit::Problems), |blame| blame.map(Exit::from))
+        });
+        Ok(exits.reduce(|first, _| first).unwrap_or(Exit::Ok))
+    })
+}

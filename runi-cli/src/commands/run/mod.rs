@@ -1,0 +1,450 @@
+//! `runi run`: runs scenarios and prints the outcome of each.
+
+mod follow;
+mod service;
+
+use crate::artifact;
+use crate::cli::{DataFormat, Global};
+use crate::comparison;
+use crate::error::{CommandError, Exit};
+use crate::intervals::{IntervalArgs, Schedule, offer_readers};
+use crate::keys;
+use crate::machine::check_threads;
+use crate::progress::ProgressThread;
+use crate::render::run::to_text;
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone, write_stderr};
+use crate::telemetry::Exports;
+use crate::workspace;
+use clap::Args;
+use runi_diff::Request;
+use runi_engine::alerts::send_not_started;
+use runi_engine::record::LastOutputs;
+use runi_engine::run::{Rerun, RunOptions, RunOutcome};
+use runi_engine::runner::{Event, run_all};
+use runi_engine::sink::{SweepReport, sweep};
+use runi_lang::workspace::manifest::Purpose;
+use runi_lang::workspace::{FileTree, Runnable};
+use runi_model::diagnostics::run::OUTPUT_REFUSED;
+use runi_model::ir::Pipeline;
+use runi_model::record::{NotRun, NotRunReason, NotWritten, RunRecord, RunStatus};
+use runi_sbom::{ArtifactTree, Reference, sign_outputs};
+use serde_json::json;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Selectors: a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n\nExamples:\n  runi run\n  runi run clean-orders --env prod\n  runi run +clean-orders --format json\n  runi run --changed\n  runi run --jobs 4\n  runi run --artifact registry/orders:1.0.0"
+)]
+pub(crate) struct RunArgs {
+    /// Scenarios to run (default: all)
+    #[arg(value_name = "SCENARIO")]
+    pub scenarios: Vec<String>,
+    /// Only scenarios that changed since the base of `runi diff`, or since REF, and those that read from them
+    #[arg(long, value_name = "REF", num_args = 0..=1, require_equals = true, default_missing_value = "", conflicts_with = "scenarios")]
+    pub changed: Option<String>,
+    /// Run a verified artifact with the data in the current directory: DIR, DIR:VERSION or DIR@sha256:DIGEST
+    #[arg(long, value_name = "ARTIFACT", conflicts_with = "changed")]
+    pub artifact: Option<Reference>,
+    /// File with `[keys]` and `[policy]` for the artifact (default: Runi.toml of the workspace)
+    #[arg(long, value_name = "FILE", requires = "artifact")]
+    pub policy: Option<PathBuf>,
+    #[command(flatten)]
+    pub intervals: IntervalArgs,
+    /// Keep streams running until a signal, and go on after errors of the environment; JSON is one line for each batch
+    #[arg(long, conflicts_with_all = ["close", "rerun", "sign", "changed"])]
+    pub follow: bool,
+    /// End streams: after the records that are there now, write all open windows
+    #[arg(long)]
+    pub close: bool,
+    /// Let streams and `since=` go on although records are gone, or their state does not fit the changed scenario
+    #[arg(long)]
+    pub accept_gaps: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+    /// Intervals or scenarios that compute their rows at the same time, each with `--memory`; they still publish in order
+    #[arg(long, short = 'j', value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub jobs: u16,
+    /// Workers per source (default: one per core, or one for small inputs)
+    #[arg(long, value_name = "N")]
+    pub workers: Option<NonZeroUsize>,
+    /// Memory for joins, sorts and aggregates before they spill to disk, such as 512MB; also limits the size of computed values
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_memory)]
+    pub memory: usize,
+    /// Continue after a scenario failed, but skip those that depend on it
+    #[arg(long)]
+    pub keep_going: bool,
+    /// Wait while another run writes the same outputs
+    #[arg(long)]
+    pub wait: bool,
+    /// Sign which files the runs have written, with the key of this name (default: the only one that the workspace trusts)
+    #[arg(long, value_name = "KEY", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    pub sign: Option<String>,
+    /// Run intervals that are done, and add rows to tables even if an earlier run has added the same rows; with SINK, only to the table of this sink
+    #[arg(long, value_name = "SINK", num_args = 0..=1, require_equals = true)]
+    pub rerun: Option<Option<String>>,
+}
+
+/// How many scenarios that were not run are listed. The others are counted.
+const NOT_RUN_SHOWN: usize = 5;
+
+pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let is_json = args.format == DataFormat::Json;
+    check_threads()?;
+    let artifact = args
+        .artifact
+        .as_ref()
+        .map(|reference| artifact::open_verified(reference, args.policy.as_deref(), global, shell))
+        .transpose()?;
+    let files = match &artifact {
+        Some(artifact) => {
+            shell.status(
+                Tone::Note,
+                "Using",
+                &format!("the artifact {}", artifact::name(artifact)),
+            );
+            Some(
+                Arc::new(ArtifactTree::new(artifact.files()?, global.directory()))
+                    as Arc<dyn FileTree>,
+            )
+        }
+        None => None,
+    };
+    let global = &Global {
+        files,
+        ..global.clone()
+    };
+    let root = workspace::root(global)?;
+    if let Some(artifact) = &artifact {
+        artifact::remember_run(artifact, &root)?;
+    }
+    // A missing key should be known before the run.
+    let key = match &args.sign {
+        Some(name) => {
+            let settings = artifact::settings(args.policy.as_deref(), global)?;
+            Some(keys::load(
+                Some(name.as_str()).filter(|name| !name.is_empty()),
+                "--sign=",
+                Purpose::Outputs,
+                &settings,
+            )?)
+        }
+        None => None,
+    };
+    // Even if the workspace has errors now, a killed run must not stay half-published.
+    let connectors = workspace::connectors(&workspace::open(global)?, &root);
+    let swept = sweep(&root, &connectors)?;
+    print_swept(&swept, shell);
+    // The same outputs would now be overwritten, before anybody could look at the change.
+    if swept
+        .publishes
+        .refused
+        .iter()
+        .any(|(_, output)| matches!(output.reason, NotWritten::Refused { .. }))
+    {
+        return Ok(Exit::Refused);
+    }
+    let selectors = match &args.changed {
+        Some(since) => changed(since, global)?,
+        None => args.scenarios.clone(),
+    };
+    if args.changed.is_some() && selectors.is_empty() {
+        shell.note("no scenario has changed");
+        if is_json {
+            shell.print_json(&json!({ "runs": [], "not_run": [], "quarantined": [] }))?;
+        }
+        return Ok(Exit::Ok);
+    }
+    let (workspace, mut selected) =
+        workspace::select(global, &selectors, args.keep_going, is_json, shell)?;
+    if !selected.is_ready() {
+        send_alerts(
+            &selected,
+            &root,
+            &mut Exports::new(&workspace, &root, &selected.pipelines, shell),
+            shell,
+        );
+        return Ok(workspace::exit_of_errors(&selected.errors));
+    }
+    if let Some(artifact) = artifact.as_ref().filter(|_| global.variables.is_empty()) {
+        artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
+    }
+    let mut options = RunOptions::new(root);
+    options.artifact = artifact.map(|artifact| artifact.digest().to_string());
+    options.project.clone_from(&workspace.manifest().name);
+    if let Some(sink) = &args.rerun {
+        options.rerun = Rerun::plan(
+            sink.as_deref(),
+            &selected.pipelines,
+            &swept.publishes.completed,
+        )?;
+    }
+    options.workers = args.workers.map(usize::from);
+    options.memory_limit = args.memory;
+    options.slices = crate::slice::steps();
+    if let Some(written) = crate::slice::WRITTEN.get() {
+        options.last_outputs = Arc::new(LastOutputs::of_others(&options.root, written)?);
+    }
+    options.connectors = connectors;
+    options.secrets = workspace::secrets(
+        &workspace,
+        selected.pipelines.iter().flat_map(Pipeline::secrets),
+    );
+    options.interrupt = interrupt_flag();
+    exit_when_overdue(Arc::clone(&options.interrupt));
+    options.waits = args.wait;
+    options.jobs = usize::from(args.jobs);
+    (options.stream.closes, options.stream.accepts_gaps) = (args.close, args.accept_gaps);
+    follow::check_flags(args, &selected.pipelines)?;
+    if let Some(pipeline) = selected
+        .pipelines
+        .first()
+        .filter(|_| args.follow && crate::slice::is_inside())
+    {
+        return Ok(service::exec(pipeline, &options, shell));
+    }
+    if args.follow {
+        let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);
+        return follow::exec(&selected.pipelines, &options, is_json, &mut exports, shell);
+    }
+    let mut schedule = Schedule::new(&selected.pipelines, &options);
+    let pipelines = schedule.missing(&args.intervals, comparison::now(), shell)?;
+    let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);
+    let mut progress_thread = None;
+    let mut not_run = 0;
+    let summary = run_all(
+        &pipelines,
+        &options,
+        args.keep_going,
+        &mut |event| match event {
+            Event::Started { pipeline, progress } => {
+                schedule.start(pipeline);
+                exports.started(pipeline, progress);
+                progress_thread = Some(ProgressThread::start(shell, &pipeline.slug, progress));
+            }
+            Event::Finished(outcome) => {
+                progress_thread = None;
+                exports.finished(&outcome.record);
+                print_outcome(outcome, is_json, shell);
+                if let Err(error) = schedule.note(&outcome.record) {
+                    shell.error(&(&error).into());
+                    schedule.problem = Some(error.blame());
+                }
+            }
+            Event::Waiting { pipeline, wait } => {
+                exports.waits();
+                shell.status(
+                    Tone::Warn,
+                    "Retrying",
+                    &format!(
+                        "`{}` in {}",
+                        pipeline.slug,
+                        runi_model::scalar::Duration {
+                            ms: wait.as_millis() as u64
+                        }
+                    ),
+                );
+            }
+            Event::NotRun(scenario) => {
+                not_run += 1;
+                if not_run <= NOT_RUN_SHOWN {
+                    shell.status(Tone::Warn, "Skipped", &reason(scenario));
+                }
+            }
+        },
+    )?;
+    exports.end();
+    if not_run > NOT_RUN_SHOWN {
+        shell.status(
+            Tone::Warn,
+            "Skipped",
+            &format!("{} more", not_run - NOT_RUN_SHOWN),
+        );
+    }
+    if summary
+        .not_run
+        .iter()
+        .any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. }))
+    {
+        shell.help("`--keep-going` runs scenarios that do not depend on a failed one");
+    }
+    if args.rerun.is_some() && summary.blame().is_none() {
+        offer_readers(&workspace, &selected.pipelines, &args.intervals, shell);
+    }
+    if let Some((name, key)) = &key {
+        for outcome in summary
+            .runs
+            .iter()
+            .filter(|outcome| outcome.record.status == RunStatus::Succeeded)
+        {
+            if let Some(path) = sign_outputs(&options.root, &outcome.record, key)? {
+                shell.status(
+                    Tone::Good,
+                    "Signed",
+                    &format!(
+                        "the outputs of `{}` with the key `{name}`: `{}`",
+                        outcome.record.slug,
+                        path.display()
+                    ),
+                );
+            }
+        }
+    }
+    if is_json {
+        let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
+        let quarantined: Vec<_> = summary
+            .runs
+            .iter()
+            .flat_map(|outcome| &outcome.quarantined)
+            .collect();
+        shell.print_json(
+            &json!({ "runs": runs, "not_run": summary.not_run, "quarantined": quarantined }),
+        )?;
+    }
+    let recovered = if swept.publishes.refused.is_empty() {
+        Exit::Ok
+    } else {
+        Exit::Refused
+    };
+    Ok(summary
+        .blame()
+        .or(schedule.problem)
+        .map_or(recovered, Exit::from))
+}
+
+/// Selects the scenarios that changed since a revision, or else the default branch, and all that read from them.
+fn changed(since: &str, global: &Global) -> Result<Vec<String>, CommandError> {
+    let request = if since.is_empty() {
+        Request::Branch
+    } else {
+        Request::Since(since.to_owned())
+    };
+    Ok(comparison::changed_scenarios(&request, global)?
+        .into_iter()
+        .map(|slug| format!("{slug}+"))
+        .collect())
+}
+
+/// Sends the alerts of scenarios that cannot run because a file or a secret is missing.
+fn send_alerts(selected: &Runnable, root: &Path, exports: &mut Exports<'_>, shell: &Shell) {
+    for pipeline in &selected.pipelines {
+        let reasons = selected.missing_requirements(pipeline);
+        if reasons.is_empty() {
+            continue;
+        }
+        exports.not_started(pipeline);
+        for alert in send_not_started(pipeline, &reasons, root) {
+            if let Some(error) = alert.error {
+                shell.warn(&format!(
+                    "the alert could not be sent to `{}`: {error}",
+                    alert.target
+                ));
+            }
+        }
+    }
+}
+
+/// How long a run has to stop after a signal. Service managers wait 30 s or longer before they kill a process.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Ends the process if it outlives a signal for long. A request to a server does not notice signals.
+pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
+    // Without the thread, a second signal still ends the process.
+    let _ = std::thread::Builder::new().name("overdue".to_owned()).spawn(move || {
+        while !interrupt.load(Relaxed) {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        std::thread::sleep(PATIENCE);
+        write_stderr(false, "error: the run has not stopped in time; the next one completes or removes what it has left");
+        std::process::exit(130);
+    });
+}
+
+/// A flag that a signal sets. A second signal ends the process.
+pub(super) fn interrupt_flag() -> Arc<AtomicBool> {
+    let interrupt = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&interrupt);
+    // This fails only if there already is a handler, and nothing else in this process sets one.
+    let _ = ctrlc::set_handler(move || {
+        if flag.swap(true, Relaxed) {
+            std::process::exit(130);
+        }
+    });
+    interrupt
+}
+
+pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
+    if !swept.publishes.completed.is_empty() {
+        shell.status(
+            Tone::Note,
+            "Completed",
+            "the outputs of a run that ended while it published them; `runi runs` lists it",
+        );
+    }
+    for unfinished in &swept.publishes.unfinished {
+        // The scenarios that use these outputs report this as their error.
+        shell.warn(&format!(
+            "an earlier run has not published all of its outputs: {}",
+            unfinished.message
+        ));
+    }
+    for (slug, output) in &swept.publishes.refused {
+        if let Some(message) = output.reason.message() {
+            let error = CommandError::new(Exit::Refused, format!("`{}` {message}", output.path))
+                .hint(format!("`runi run {slug}` writes it again"));
+            shell.error(&CommandError {
+                code: Some(OUTPUT_REFUSED.id.to_owned()),
+                ..error
+            });
+        }
+    }
+    if swept.files > 0 {
+        shell.status(
+            Tone::Note,
+            "Removed",
+            &format!(
+                "{} of runs that were killed",
+                plural(swept.files as u64, "unfinished file")
+            ),
+        );
+    }
+}
+
+pub(super) fn print_outcome(outcome: &RunOutcome, is_json: bool, shell: &Shell) {
+    if !is_json {
+        shell.print(&to_text(&outcome.record));
+    }
+    for error in outcome.log_error.iter().chain(&outcome.error) {
+        shell.error(&error.into());
+    }
+}
+
+pub(super) fn reason(scenario: &NotRun) -> String {
+    let slug = scenario
+        .interval
+        .iter()
+        .fold(scenario.slug.clone(), |slug, interval| {
+            format!("{slug} {interval}")
+        });
+    match &scenario.reason {
+        NotRunReason::UpstreamFailed { after } => {
+            format!("`{slug}`: it depends on `{after}`, which failed")
+        }
+        NotRunReason::Stopped { after } => format!("`{slug}`: `{after}` failed first"),
+        NotRunReason::Interrupted => format!("`{slug}`: interrupted"),
+    }
+}
+
+/// Parses the value of `--memory` into bytes.
+fn parse_memory(text: &str) -> Result<usize, &'static str> {
+    match runi_model::size::parse_bytes(text).and_then(|bytes| usize::try_from(bytes).ok()) {
+        None => Err("expected a whole number with a unit, such as 500MB or 2GiB"),
+        Some(..16_000_000) => Err("must be at least 16MB"),
+        Some(bytes) => Ok(bytes),
+    }
+}

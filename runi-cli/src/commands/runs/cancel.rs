@@ -1,0 +1,82 @@
+//! `runi runs cancel`: stops a run of the cluster.
+
+use crate::cli::Global;
+use crate::cluster::Cluster;
+use crate::error::{CommandError, Exit};
+use crate::render::cluster::state;
+use crate::render::text::plural;
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_api::v1::run::State;
+use runi_api::v1::{CancelRunRequest, ListRunsRequest, Run};
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The runs that wait for its output do not start.\n\nExamples:\n  runi runs cancel clean-orders\n  runi runs cancel load-orders --all"
+)]
+pub(crate) struct CancelArgs {
+    /// Run id, or a scenario, whose last run is meant
+    #[arg(value_name = "RUN")]
+    pub run: String,
+    /// Stop all runs of its scenario that have not ended, such as a backfill
+    #[arg(long)]
+    pub all: bool,
+}
+
+pub(super) fn exec(
+    args: &CancelArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let cluster = Cluster::connect()?;
+    let found = cluster.find_run(&args.run, global)?;
+    let cancel = |run: &Run| {
+        cluster.call(async |client| {
+            client
+                .cancel_run(CancelRunRequest { id: run.id.clone() })
+                .await
+        })
+    };
+    if args.all {
+        let runs = unfinished(&cluster, &found)?;
+        runs.iter().try_for_each(|run| cancel(run).map(drop))?;
+        shell.status(
+            Tone::Good,
+            "Cancelled",
+            &format!(
+                "{} of `{}`",
+                plural(runs.len() as u64, "run"),
+                found.scenario
+            ),
+        );
+        return Ok(Exit::Ok);
+    }
+    let run = cancel(&found)?;
+    match run.cancelled_by.is_empty() {
+        true => shell.note(&format!("`{}` had already {}", run.scenario, state(&run))),
+        false => shell.status(Tone::Good, "Cancelled", &format!("`{}`", run.scenario)),
+    }
+    Ok(Exit::Ok)
+}
+
+/// The runs of the same scenario that have not ended. The newest come first, so none starts because the one before was cancelled.
+fn unfinished(cluster: &Cluster, like: &Run) -> Result<Vec<Run>, CommandError> {
+    let mut request = ListRunsRequest {
+        workspace: like.workspace.clone(),
+        scenario: like.scenario.clone(),
+        ..ListRunsRequest::default()
+    };
+    let mut runs = Vec::new();
+    loop {
+        let page = cluster.call(async |client| client.list_runs(request.clone()).await)?;
+        let is_wanted = |run: &Run| {
+            run.environment == like.environment
+                && matches!(run.state(), State::Waiting | State::Running)
+        };
+        runs.extend(page.runs.into_iter().filter(is_wanted));
+        if page.next_page_token.is_empty() {
+            return Ok(runs);
+        }
+        request.page_token = page.next_page_token;
+    }
+}

@@ -1,0 +1,345 @@
+//! `runi runs`: lists or verifies the log of runs.
+
+mod cancel;
+mod logs;
+mod pause;
+mod ps;
+pub(super) mod trigger;
+mod why;
+
+use crate::cli::{DataFormat, Global};
+use crate::cluster::Cluster;
+use crate::error::{CommandError, Exit};
+use crate::intervals::{Schedule, Span};
+use crate::render;
+use crate::render::text::{duration, number, plural, table};
+use crate::shell::{Shell, Tone};
+use crate::workspace;
+use clap::{Args, Subcommand};
+use runi_api::json;
+use runi_api::v1::ListRunsRequest;
+use runi_engine::record::{LogContents, RunLog};
+use runi_lang::workspace::DEFAULT_ENVIRONMENT;
+use runi_model::diagnostics::nearest;
+use runi_model::interval::{Interval, IntervalUnit, gaps};
+use runi_model::record::{RunRecord, RunStatus};
+use runi_model::text::quoted;
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  runi runs\n  runi runs clean-orders --last 5 --format json\n  runi runs --intervals\n  runi runs --cluster\n  runi runs --verify"
+)]
+pub(crate) struct RunsArgs {
+    #[command(subcommand)]
+    pub command: Option<RunsCommand>,
+    /// Name of a scenario, or the start of a run id (default: all runs)
+    #[arg(value_name = "SCENARIO")]
+    pub scenario: Option<String>,
+    /// Number of runs to list, newest first
+    #[arg(long, value_name = "N", default_value = "20")]
+    pub last: NonZeroUsize,
+    /// Verify the hash chain of the log; exit with 3 if it is broken
+    #[arg(long)]
+    pub verify: bool,
+    /// List the hours, days or months that the outputs have or lack, and which code has made them
+    #[arg(long, conflicts_with_all = ["verify", "cluster"])]
+    pub intervals: bool,
+    /// List the runs of the cluster, not those of the workspace
+    #[arg(long, conflicts_with = "verify")]
+    pub cluster: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RunsCommand {
+    /// List the scenarios of the cluster, or their schedules
+    Ps(ps::PsArgs),
+    /// Print what a run of the cluster has printed
+    Logs(logs::LogsArgs),
+    /// Explain what has happened to a run of the cluster
+    Why(why::WhyArgs),
+    /// Run scenarios of the cluster again
+    Trigger(trigger::TriggerArgs),
+    /// Stop a run of the cluster
+    Cancel(cancel::CancelArgs),
+    /// Let schedules start no more runs, and stop streams
+    #[command(
+        after_help = "The runs of a schedule go on if they have started, and `runi runs trigger` still works for them.\n\nExamples:\n  runi runs pause clean-orders\n  runi runs pause --env prod"
+    )]
+    Pause(pause::PauseArgs),
+    /// Let paused schedules and streams go on
+    #[command(
+        after_help = "They catch up with what they have missed, as far as `catch_up` allows.\n\nExamples:\n  runi runs resume clean-orders"
+    )]
+    Resume(pause::PauseArgs),
+}
+
+impl RunsCommand {
+    pub(super) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+        match self {
+            Self::Ps(args) => ps::exec(args, global, shell),
+            Self::Logs(args) => logs::exec(args, global, shell),
+            Self::Why(args) => why::exec(args, global, shell),
+            Self::Trigger(args) => trigger::exec(args, global, shell),
+            Self::Cancel(args) => cancel::exec(args, global, shell),
+            Self::Pause(args) => pause::exec(args, false, global, shell),
+            Self::Resume(args) => pause::exec(args, true, global, shell),
+        }
+    }
+}
+
+pub(super) fn exec(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    if let Some(command) = &args.command {
+        return command.exec(global, shell);
+    }
+
+    if args.cluster {
+        return list_cluster(args, global, shell);
+    }
+    if args.intervals {
+        return list_intervals(args, global, shell);
+    }
+    let log = RunLog::at(&workspace::root(global)?);
+    if args.verify {
+        return verify(&log, shell);
+    }
+    let LogContents {
+        mut records,
+        unreadable,
+    } = log.read()?;
+    if unreadable > 0 {
+        let lines = plural(unreadable as u64, "line");
+        shell.warn(&format!(
+            "cannot read {lines} of `.runi/runs/log.jsonl`; `runi runs --verify` lists them"
+        ));
+    }
+    records.retain(|record| {
+        global
+            .env
+            .as_ref()
+            .is_none_or(|wanted| *wanted == record.environment)
+    });
+    if let Some(wanted) = &args.scenario {
+        let known: BTreeSet<String> = records.iter().map(|record| record.slug.clone()).collect();
+        records.retain(|record| {
+            record.slug == *wanted
+                || record.scenario == *wanted
+                || record.run_id.starts_with(wanted.as_str())
+        });
+        // In JSON, an empty list is a valid result.
+        if records.is_empty() && !known.is_empty() && args.format == DataFormat::Human {
+            let error = CommandError::usage(format!("the log has no run of `{wanted}`"));
+            return Err(error.suggest(
+                nearest(wanted, &known),
+                format!("the log has runs of {}", quoted(&known)),
+            ));
+        }
+    }
+    if args.format == DataFormat::Human
+        && has_gaps(
+            &records,
+            global.env.as_deref().unwrap_or(DEFAULT_ENVIRONMENT),
+        )
+    {
+        match spans(&[], global) {
+            Ok(mut spans) => {
+                spans.retain(|span| records.iter().any(|record| record.slug == span.scenario));
+                print_gaps(&spans, shell);
+            }
+            Err(error) => shell.warn(&format!(
+                "cannot tell whether intervals are missing: {}",
+                error.message
+            )),
+        }
+    }
+    records.reverse();
+    records.truncate(args.last.get());
+    match args.format {
+        DataFormat::Json => shell.print_json(&records)?,
+        DataFormat::Human if records.is_empty() => {
+            shell.note("the log has no runs; `--cluster` lists those of a cluster")
+        }
+        DataFormat::Human => shell.print(&list(&records)),
+    }
+    Ok(Exit::Ok)
+}
+
+fn list_cluster(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let page_size = u32::try_from(args.last.get()).unwrap_or(u32::MAX);
+    let mut request = ListRunsRequest {
+        scenario: args.scenario.clone().unwrap_or_default(),
+        page_size,
+        ..ListRunsRequest::default()
+    };
+    let (cluster, mut runs) = (Cluster::connect()?, Vec::new());
+    loop {
+        let page = cluster.call(async |client| client.list_runs(request.clone()).await)?;
+        runs.extend(page.runs.into_iter().filter(|run| {
+            global
+                .env
+                .as_ref()
+                .is_none_or(|wanted| *wanted == run.environment)
+        }));
+        if runs.len() >= args.last.get() || page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+    }
+    runs.truncate(args.last.get());
+    match args.format {
+        DataFormat::Json => shell.print_json(&json::list(&runs))?,
+        DataFormat::Human if runs.is_empty() => shell.note("the cluster has no such runs"),
+        DataFormat::Human => shell.print(&render::cluster::runs(&runs)),
+    }
+    Ok(Exit::Ok)
+}
+
+fn verify(log: &RunLog, shell: &Shell) -> Result<Exit, CommandError> {
+    let problems = log.verify()?;
+    if problems.is_empty() {
+        shell.status(Tone::Good, "Verified", "the hash chain of the log");
+        return Ok(Exit::Ok);
+    }
+    for problem in &problems {
+        shell.print(&format!("log.jsonl:{}: {}", problem.line, problem.message));
+    }
+    Ok(Exit::Differences)
+}
+
+/// How a run ended, and what is special about it.
+fn status(record: &RunRecord) -> String {
+    let (replay, later) = (
+        (!record.replayed.is_empty()).then_some("replay"),
+        record.completed_at.is_some().then_some("completed later"),
+    );
+    let notes = [replay, later, render::run::lost_alert(record)]
+        .into_iter()
+        .flatten();
+    notes.fold(record.status.to_string(), |status, note| {
+        format!("{status} ({note})")
+    })
+}
+
+/// Whether the log has earlier and later intervals of a scenario, but not those between them. Another machine may have processed them.
+fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
+    let mut done: BTreeMap<(&str, IntervalUnit), BTreeSet<Interval>> = BTreeMap::new();
+    for record in records
+        .iter()
+        .filter(|record| record.status == RunStatus::Succeeded && record.environment == environment)
+    {
+        if let Some(interval) = record
+            .interval
+            .as_ref()
+            .and_then(|interval| interval.parse::<Interval>().ok())
+        {
+            done.entry((&record.slug, interval.unit))
+                .or_default()
+                .insert(interval);
+        }
+    }
+    done.values().any(|intervals| !gaps(intervals).is_empty())
+}
+
+/// Asks the outputs of the selected scenarios which intervals they have.
+fn spans(selectors: &[String], global: &Global) -> Result<Vec<Span>, CommandError> {
+    let (workspace, report) = workspace::check(global)?;
+    if report.has_errors() {
+        return Err(CommandError::problems(
+            "the workspace has errors, so its outputs are not known",
+        )
+        .hint("`runi check` shows them"));
+    }
+    let pipelines = workspace.pipelines(&*workspace::engine(), selectors)?;
+    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
+    options.project.clone_from(&workspace.manifest().name);
+    Schedule::new(&pipelines, &options).spans()
+}
+
+fn print_gaps(spans: &[Span], shell: &Shell) {
+    let missing: Vec<&Span> = spans.iter().filter(|span| span.code.is_none()).collect();
+    for gaps in missing.chunk_by(|one, other| one.scenario == other.scenario) {
+        let (
+            Some(Span {
+                scenario, first, ..
+            }),
+            Some(Span { last, .. }),
+        ) = (gaps.first(), gaps.last())
+        else {
+            continue;
+        };
+        let all: Vec<String> = gaps.iter().map(|span| span.range()).collect();
+        shell
+            .warn(&format!("`{scenario}` is missing {}; `runi run {scenario} --start {first} --end {last}` fills the gap", all.join(", ")));
+    }
+}
+
+fn list_intervals(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let spans = spans(args.scenario.as_slice(), global)?;
+    let row = |span: &Span| {
+        let state = match (&span.code, span.is_current) {
+            (None, _) => "missing",
+            (Some(_), true) => "done",
+            (Some(_), false) => "done with other code",
+        };
+        vec![
+            span.scenario.clone(),
+            span.range(),
+            state.to_owned(),
+            span.code.clone().unwrap_or_default(),
+        ]
+    };
+    match args.format {
+        DataFormat::Json => shell.print_json(&spans)?,
+        DataFormat::Human if spans.is_empty() => shell.note("no output has an interval yet"),
+        DataFormat::Human => {
+            shell.print(&table(
+                &["scenario", "intervals", "state", "code"],
+                &[false; 4],
+                &spans.iter().map(row).collect::<Vec<_>>(),
+            ));
+            print_gaps(&spans, shell);
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+fn list(records: &[RunRecord]) -> String {
+    let rows: Vec<Vec<String>> = records
+        .iter()
+        .map(|record| {
+            vec![
+                record.run_id.clone(),
+                record.started_at.clone(),
+                record
+                    .interval
+                    .iter()
+                    .fold(record.slug.clone(), |slug, interval| {
+                        format!("{slug} {interval}")
+                    }),
+                status(record),
+                number(record.rows_read()),
+                number(record.rows_quarantined()),
+                number(record.rows_written()),
+                duration(record.duration_ms),
+            ]
+        })
+        .collect();
+    table(
+        &[
+            "run",
+            "started",
+            "scenario",
+            "state",
+            "read",
+            "quarantined",
+            "written",
+            "took",
+        ],
+        &[false, false, false, false, true, true, true, true],
+        &rows,
+    )
+}

@@ -1,0 +1,45 @@
+//! `runi runs pause` and `runi runs resume`: stop schedules and streams of the cluster, and let them go on.
+
+use crate::cli::Global;
+use crate::cluster::Cluster;
+use crate::commands::runs::trigger::target;
+use crate::error::{CommandError, Exit};
+use crate::shell::{Shell, Tone};
+use clap::Args;
+use runi_api::v1::PauseSchedulesRequest;
+
+#[derive(Debug, Args)]
+pub(crate) struct PauseArgs {
+    /// Streams, and scenarios with a schedule (default: all)
+    #[arg(value_name = "SCENARIO")]
+    pub scenarios: Vec<String>,
+    /// Workspace of the scenarios (default: that of the current directory)
+    #[arg(long, value_name = "NAME")]
+    pub workspace: Option<String>,
+}
+
+pub(super) fn exec(
+    args: &PauseArgs,
+    resume: bool,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let (workspace, environment) = target(args.workspace.as_ref(), global)?;
+    let request = PauseSchedulesRequest {
+        workspace,
+        environment,
+        scenarios: args.scenarios.clone(),
+        resume,
+    };
+    for schedule in Cluster::connect()?
+        .call(async |client| client.pause_schedules(request.clone()).await)?
+        .schedules
+    {
+        shell.status(
+            Tone::Good,
+            if resume { "Resumed" } else { "Paused" },
+            &format!("`{}`", schedule.scenario),
+        );
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,87 @@
+//! `runi runs ps`: lists the scenarios of the cluster, how they are doing, and when they run.
+
+use crate::cli::{DataFormat, Global};
+use crate::cluster::Cluster;
+use crate::error::{CommandError, Exit};
+use crate::render;
+use crate::shell::Shell;
+use clap::Args;
+use runi_api::json;
+use runi_api::v1::{ListScenariosRequest, ListSchedulesRequest};
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "A scenario is late if no run has succeeded an hour after it was due, or after what `@schedule(late=…)` says. Times are in UTC.\n\nExamples:\n  runi runs ps\n  runi runs ps --schedules\n  runi runs ps --late --format json"
+)]
+pub(crate) struct PsArgs {
+    /// Only the scenarios of this workspace
+    #[arg(long, value_name = "NAME")]
+    pub workspace: Option<String>,
+    /// Show when the scenarios run by themselves
+    #[arg(long)]
+    pub schedules: bool,
+    /// Show the schedules that are late; exit with 1 if there are any
+    #[arg(long)]
+    pub late: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
+    pub format: DataFormat,
+}
+
+pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    let (cluster, workspace) = (
+        Cluster::connect()?,
+        args.workspace.clone().unwrap_or_default(),
+    );
+    let is_wanted = |environment: &String| {
+        global
+            .env
+            .as_ref()
+            .is_none_or(|wanted| wanted == environment)
+    };
+    if args.schedules || args.late {
+        let request = ListSchedulesRequest { workspace };
+        let mut schedules = cluster
+            .call(async |client| client.list_schedules(request.clone()).await)?
+            .schedules;
+        schedules.retain(|schedule| {
+            is_wanted(&schedule.environment) && (!args.late || schedule.late_seconds > 0)
+        });
+        match args.format {
+            DataFormat::Json => shell.print_json(&json::list(&schedules))?,
+            DataFormat::Human if !schedules.is_empty() => {
+                shell.print(&render::cluster::schedules(&schedules))
+            }
+            DataFormat::Human if args.late => shell.note("nothing that you may see is late"),
+            DataFormat::Human => shell.note(
+                "no scenario that you may see has a `@schedule`; add one, and use `runi apply`",
+            ),
+        }
+        return Ok(if args.late && !schedules.is_empty() {
+            Exit::Problems
+        } else {
+            Exit::Ok
+        });
+    }
+    let request = ListScenariosRequest { workspace };
+    let mut scenarios = cluster
+        .call(async |client| client.list_scenarios(request.clone()).await)?
+        .scenarios;
+    let other = scenarios
+        .first()
+        .map(|scenario| scenario.environment.clone());
+    scenarios.retain(|scenario| is_wanted(&scenario.environment));
+    match args.format {
+        DataFormat::Json => shell.print_json(&json::list(&scenarios))?,
+        DataFormat::Human if !scenarios.is_empty() => {
+            shell.print(&render::cluster::scenarios(&scenarios))
+        }
+        DataFormat::Human if let Some(other) = other => shell.note(&format!(
+            "the cluster runs nothing in this environment, but in `{other}`"
+        )),
+        DataFormat::Human => shell.note(
+            "the cluster runs nothing that you may see; `runi apply` in a workspace changes that",
+        ),
+    }
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,77 @@
+//! `runi runs trigger`: runs scenarios of the cluster again.
+
+use crate::cli::Global;
+use crate::cluster::{Cluster, once};
+use crate::commands::apply::started;
+use crate::error::{CommandError, Exit};
+use crate::intervals::IntervalArgs;
+use crate::shell::Shell;
+use crate::workspace;
+use clap::Args;
+use runi_api::v1::StartRunsRequest;
+use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "NAME+ also runs the scenarios that depend on NAME. With `--start`, each interval gets a run of its own. A stream without a schedule restarts, but only if it is named.\n\nExamples:\n  runi runs trigger clean-orders\n  runi runs trigger load-orders+ --start 2026-01-01 --end 2026-01-31\n  runi runs trigger --workspace shop --env prod --wait"
+)]
+pub(crate) struct TriggerArgs {
+    /// Scenarios to run (default: all)
+    #[arg(value_name = "SCENARIO")]
+    pub scenarios: Vec<String>,
+    /// Workspace of the scenarios (default: that of the current directory)
+    #[arg(long, value_name = "NAME")]
+    pub workspace: Option<String>,
+    #[command(flatten)]
+    pub intervals: IntervalArgs,
+    /// Also run intervals that are done
+    #[arg(long, requires = "start")]
+    pub rerun: bool,
+    /// Let the named scenarios go on although records are gone, or their state does not fit the changed scenario
+    #[arg(long, requires = "scenarios")]
+    pub accept_gaps: bool,
+    /// Wait until all runs have ended, and streams have caught up
+    #[arg(long)]
+    pub wait: bool,
+}
+
+/// The workspace with this name, or that of the current directory, and the selected environment.
+pub(crate) fn target(
+    name: Option<&String>,
+    global: &Global,
+) -> Result<(String, String), CommandError> {
+    let workspace = match name {
+        Some(name) => name.clone(),
+        None => workspace::open(global)?.manifest().name.clone(),
+    };
+    Ok((
+        workspace,
+        global
+            .env
+            .clone()
+            .unwrap_or_else(|| DEFAULT_ENVIRONMENT.to_owned()),
+    ))
+}
+
+pub(super) fn exec(
+    args: &TriggerArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    let (workspace, environment) = target(args.workspace.as_ref(), global)?;
+    let cluster = Cluster::connect()?;
+    let [start, end] = [args.intervals.start, args.intervals.end]
+        .map(|time| time.map(|time| time.to_string()).unwrap_or_default());
+    let (scenarios, again, accept_gaps) = (args.scenarios.clone(), args.rerun, args.accept_gaps);
+    let request = once(StartRunsRequest {
+        workspace,
+        environment,
+        scenarios,
+        start,
+        end,
+        again,
+        accept_gaps,
+    });
+    let answer = cluster.call(async |client| client.start_runs(request()).await)?;
+    started(&cluster, &answer.runs, args.wait, shell)
+}

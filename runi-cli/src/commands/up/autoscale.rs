@@ -1,0 +1,92 @@
+//! The options of `runi up` with which a cluster adds and removes machines, and what `runi cluster status` says about them.
+
+use crate::error::CommandError;
+use crate::render::text::table;
+use crate::shell::Shell;
+use clap::Args;
+use runi_api::v1::{self as api, AddedMachine};
+use runi_cluster::Growth;
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Autoscaling")]
+pub(crate) struct AutoscaleArgs {
+    /// Shell command that starts an agent with the name $RUNI_NODE; its input is the token for --join
+    #[arg(long, value_name = "COMMAND", requires_all = ["scale_down_command", "autoscale_max"])]
+    pub scale_up_command: Option<String>,
+    /// Shell command that ends the machine $RUNI_NODE, and succeeds if there is none
+    #[arg(long, value_name = "COMMAND", requires = "scale_up_command")]
+    pub scale_down_command: Option<String>,
+    /// Added machines that the cluster keeps, even if they are idle
+    #[arg(
+        long,
+        value_name = "N",
+        default_value = "0",
+        requires = "scale_up_command"
+    )]
+    pub autoscale_min: u16,
+    /// Greatest number of added machines
+    #[arg(long, value_name = "N", requires = "scale_up_command")]
+    pub autoscale_max: Option<u16>,
+    /// How long a run waits for a machine before one is added
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration, requires = "scale_up_command")]
+    pub scale_up_after: Duration,
+    /// How long an added machine is idle before it is removed
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration, requires = "scale_up_command")]
+    pub scale_down_after: Duration,
+    /// How long a command may take, and an added machine to connect
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration, requires = "scale_up_command")]
+    pub scale_timeout: Duration,
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    text.parse()
+        .map(|duration: runi_model::scalar::Duration| Duration::from_millis(duration.ms))
+}
+
+impl AutoscaleArgs {
+    pub(crate) fn growth(&self) -> Result<Option<Growth>, CommandError> {
+        let (Some(add), Some(remove), Some(max)) = (
+            self.scale_up_command.clone(),
+            self.scale_down_command.clone(),
+            self.autoscale_max,
+        ) else {
+            return Ok(None);
+        };
+        if self.autoscale_min > max {
+            return Err(CommandError::usage(format!(
+                "`--autoscale-min` ({}) is more than `--autoscale-max` ({max})",
+                self.autoscale_min
+            )));
+        }
+        Ok(Some(Growth {
+            add,
+            remove,
+            min: self.autoscale_min.into(),
+            max: max.into(),
+            add_after: self.scale_up_after,
+            remove_after: self.scale_down_after,
+            timeout: self.scale_timeout,
+        }))
+    }
+}
+
+pub(crate) fn print(growth: &api::Growth, shell: &Shell) {
+    if !growth.machines.is_empty() {
+        let row = |machine: &AddedMachine| {
+            vec![
+                machine.name.clone(),
+                machine.phase().as_str_name().to_lowercase(),
+            ]
+        };
+        shell.print("");
+        shell.print(&table(
+            &["added", "state"],
+            &[],
+            &growth.machines.iter().map(row).collect::<Vec<_>>(),
+        ));
+    }
+    if !growth.problem.is_empty() {
+        shell.warn(&format!("the cluster {}", growth.problem));
+    }
+}

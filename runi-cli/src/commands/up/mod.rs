@@ -1,0 +1,192 @@
+//! `runi up`: runs a cluster on this machine, or a member of one.
+
+pub(super) mod autoscale;
+
+use crate::cli::Global;
+use crate::commands::cluster::agent::{MachineArgs, protect_memory, runtime, serve};
+use crate::error::{CommandError, Exit};
+use crate::login::Login;
+use crate::shell::{Shell, Tone};
+use crate::{telemetry, workspace};
+use autoscale::AutoscaleArgs;
+use clap::Args;
+use runi_agent::{Agent, DataDirectory, allow_many_files};
+use runi_cluster::{BarnError, Build, Server, occupy};
+use runi_lang::workspace::WorkingCopy;
+use runi_sbom::SigningKey;
+use runi_telemetry::Telemetry;
+use std::net::SocketAddr;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The cluster consists of this process. It writes credentials for you, so that `runi apply`, `runi runs ps` and other commands find it. Without `--data`, scenarios can use the workspace in the current directory.\n\nExamples:\n  runi up\n  runi up --data finance=/srv/finance --data shop=/srv/shop\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.1\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.2 --join runi-join-eyJhZGR…\n  runi up --scale-up-command ./add-machine --scale-down-command ./remove-machine --autoscale-max 10"
+)]
+pub(crate) struct UpArgs {
+    /// Address for other programs and machines
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7411")]
+    pub listen: SocketAddr,
+    /// Host name or IP address under which other machines reach this one (default: that of --listen)
+    #[arg(long, value_name = "HOST")]
+    pub address: Option<String>,
+    /// Public address of this cluster as an issuer of tokens for runs (default: that of its first member)
+    #[arg(long, value_name = "URL")]
+    pub issuer: Option<String>,
+    /// Further name under which browsers reach the dashboard, such as that of a proxy (repeatable)
+    #[arg(long = "dashboard-host", value_name = "HOST")]
+    pub dashboard_hosts: Vec<String>,
+    /// Calls that an account may make each second
+    #[arg(long, value_name = "CALLS", default_value = "1000")]
+    pub rate_limit: NonZeroU32,
+    #[command(flatten)]
+    pub machine: MachineArgs,
+    #[command(flatten)]
+    pub autoscale: AutoscaleArgs,
+}
+
+impl From<BarnError> for CommandError {
+    fn from(error: BarnError) -> Self {
+        Self::environment(error.to_string()).explained_if(error.code())
+    }
+}
+
+pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
+    if args.listen.ip().is_unspecified() && args.address.is_none() {
+        return Err(CommandError::usage(format!(
+            "`{}` stands for all addresses of this machine",
+            args.listen
+        ))
+        .hint("`--address HOST` says under which one other machines reach it"));
+    }
+    let growth = args.autoscale.growth()?;
+    let machine = &args.machine;
+    let directory = machine.own.directory(global)?;
+    let mut data = machine.data.clone();
+    if let Some(root) = WorkingCopy::find(global.directory()).filter(|_| data.is_empty()) {
+        let path = std::path::absolute(&root).map_err(CommandError::io("use", &root))?;
+        data.push(DataDirectory { herd: None, path });
+    }
+    protect_memory()?;
+    allow_many_files();
+    let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
+    let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
+    runtime()?.block_on(async {
+        let options = runi_cluster::Options {
+            directory: directory.clone(),
+            name: machine.own.name(),
+            listen: args.listen,
+            address: args.address.clone(),
+            join: machine.join.clone(),
+            issuer: args.issuer.as_ref().map(|issuer| issuer.trim_end_matches('/').to_owned()),
+            dashboard_hosts: args.dashboard_hosts.clone(),
+            max_calls: args.rate_limit,
+            growth,
+            engine: workspace::engine,
+            telemetry: Arc::clone(&exports),
+        };
+        let server = Server::start(&options).await?;
+        if server.is_founder() {
+            login(&server, shell).await;
+        }
+        if server.is_new() {
+            shell.status(Tone::Note, "Founded", "a cluster on this machine; to join another one, use `--join`");
+        }
+        shell.status(Tone::Good, "Ready", &format!("`{}` at https://{}", server.name(), server.address()));
+        shell.status(Tone::Note, "Using", &format!("`{}` for the state", directory.display()));
+        let agent = machine.start(server.identity(), &server.members(), &directory, data, shell)?;
+        server.follow_branches(directory.join("builds"), builder(Arc::clone(&agent)));
+        if server.is_founder() {
+            shell.help("run `runi apply` in a workspace, in another terminal");
+        }
+        tokio::select! {
+            served = serve(agent, &directory, shell) => served?,
+            () = check_login(&server, shell) => {}
+            () = report_disk(&server, shell) => {}
+            () = telemetry::report_drops(&exports, shell) => {}
+            failure = server.failure() => {
+                let error = CommandError::environment(format!("this member cannot go on: {failure}"));
+                return Err(error.hint(format!("make sure that `{}` has free space, and start it again", directory.display())));
+            }
+        }
+        server.stop().await;
+        telemetry::close(&exports, shell);
+        Ok(Exit::Ok)
+    })
+}
+
+/// The agent of this machine isolates the builds of its member.
+fn builder(agent: Arc<Agent>) -> Build {
+    Box::new(move |directory, arguments| {
+        let agent = Arc::clone(&agent);
+        Box::pin(async move { agent.build(&directory, arguments).await })
+    })
+}
+
+/// Says when the disk becomes full, and when it has room again.
+async fn report_disk(server: &Server, shell: &Shell) {
+    let mut is_full = server.is_full();
+    while is_full.wait_for(|is_full| *is_full).await.is_ok() {
+        shell.warn(
+            "the disk is full; this member stores no changes until more than 100 MB are free",
+        );
+        if is_full.wait_for(|is_full| !is_full).await.is_ok() {
+            shell.note("this member stores changes again");
+        }
+    }
+}
+
+/// Makes sure that the user has credentials for this cluster, and a key whose signatures it accepts. The cluster works without them, so an error is
+/// only reported.
+async fn login(server: &Server, shell: &Shell) {
+    if let Err(error) = try_login(server, shell).await {
+        shell.warn(&format!(
+            "you are not logged in: {}; the next `runi up` tries again",
+            error.message
+        ));
+    }
+}
+
+async fn try_login(server: &Server, shell: &Shell) -> Result<(), CommandError> {
+    match known_login(server)? {
+        Some(login) => login.at(server.local_address()).write(),
+        None => new_login(server, shell).await,
+    }
+}
+
+/// Replaces credentials that were revoked. The cluster may have no leader yet, so nothing else waits for this. Never ends.
+async fn check_login(server: &Server, shell: &Shell) {
+    let known = known_login(server)
+        .ok()
+        .flatten()
+        .filter(|_| server.is_founder());
+    if let Some(token) = known.as_ref().and_then(Login::lasting_token)
+        && server.refuses(token).await
+    {
+        match new_login(server, shell).await {
+            Ok(()) => shell.status(
+                Tone::Note,
+                "Replaced",
+                "your credentials, which were not valid any more",
+            ),
+            Err(error) => shell.warn(&format!(
+                "you are not logged in: {}; the next `runi up` tries again",
+                error.message
+            )),
+        }
+    }
+    std::future::pending().await
+}
+
+fn known_login(server: &Server) -> Result<Option<Login>, CommandError> {
+    Ok(Login::read()?.filter(|login| login.authority() == server.identity().authority()))
+}
+
+async fn new_login(server: &Server, shell: &Shell) -> Result<(), CommandError> {
+    let key = SigningKey::generate();
+    let user = std::env::var("USER").unwrap_or_else(|_| server.name().to_owned());
+    let credentials = server
+        .create_credentials(&user, key.public().to_base64())
+        .await?;
+    Login::new(credentials, &key)?.replace(shell)
+}

@@ -1,0 +1,94 @@
+//! Reruns: repeating work that an idempotent run would skip.
+
+use runi_model::ir::Pipeline;
+use std::collections::BTreeSet;
+
+/// Sinks that write a batch even if they have already committed it, as pairs of scenario slug and
+/// sink name.
+pub type ForcedSinks = BTreeSet<(String, String)>;
+
+/// Which completed work a run repeats. Each variant includes the effects of the previous one.
+///
+/// A rerun never truncates a table, so it is not a full refresh.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Rerun {
+    /// Skips completed intervals and batches that are already committed.
+    #[default]
+    No,
+    /// Replaces the rows of completed intervals, even if neither inputs nor code have changed.
+    Intervals,
+    /// Also writes to these sinks unconditionally.
+    Sinks(ForcedSinks),
+    /// Also ignores checkpoints, so that incremental sources (`since=`) are read in full.
+    All(ForcedSinks),
+}
+
+/// A rerun names a sink that is not an incremental sink of any selected scenario.
+#[derive(Debug, thiserror::Error)]
+#[error("no selected scenario has an incremental sink `{name}`")]
+pub struct UnknownSinkError {
+    pub name: String,
+    /// The sinks that could have been named.
+    pub candidates: Vec<String>,
+}
+
+impl Rerun {
+    /// Plans a rerun of `pipelines`, either for the named `sink` or for all incremental sinks.
+    ///
+    /// `recovered` lists the scenarios whose interrupted commit has just been completed. Their
+    /// sinks are not forced: retrying a rerun that was killed must not append its rows twice.
+    ///
+    /// # Errors
+    /// If no pipeline has an incremental sink named `sink`.
+    pub fn plan(
+        sink: Option<&str>,
+        pipelines: &[Pipeline],
+        recovered: &[String],
+    ) -> Result<Self, UnknownSinkError> {
+        // An interval replaces its own rows, so its sinks are only forced by name.
+        let incremental = pipelines
+            .iter()
+            .filter(|pipeline| pipeline.interval.is_none() || sink.is_some())
+            .flat_map(|pipeline| {
+                let sinks = pipeline.sinks.iter().filter(|sink| sink.mode.keeps_rows());
+                sinks.map(|sink| (pipeline.slug.clone(), sink.name.clone()))
+            });
+        let forced = incremental
+            .clone()
+            .filter(|(slug, _)| !recovered.contains(slug));
+        let Some(wanted) = sink else {
+            return Ok(Self::All(forced.collect()));
+        };
+
+        let candidates: Vec<String> = incremental.map(|(_, name)| name).collect();
+        if !candidates.iter().any(|name| name == wanted) {
+            return Err(UnknownSinkError {
+                name: wanted.to_owned(),
+                candidates,
+            });
+        }
+
+        Ok(Self::Sinks(
+            forced.filter(|(_, name)| name == wanted).collect(),
+        ))
+    }
+
+    /// Whether completed intervals run again.
+    #[must_use]
+    pub fn is_requested(&self) -> bool {
+        *self != Self::No
+    }
+
+    pub(crate) fn ignores_checkpoints(&self) -> bool {
+        matches!(self, Self::All(_))
+    }
+
+    pub(crate) fn forces(&self, slug: &str, sink: &str) -> bool {
+        match self {
+            Self::No | Self::Intervals => false,
+            Self::Sinks(sinks) | Self::All(sinks) => {
+                sinks.contains(&(slug.to_owned(), sink.to_owned()))
+            }
+        }
+    }
+}
