@@ -79,10 +79,10 @@ pub(crate) struct Global {
     /// Run as if started in DIR
     #[arg(short = 'C', long = "directory", value_name = "DIR", global = true)]
     pub directory: Option<PathBuf>,
-    /// Environment from Runi.toml
+    /// Environment to use, as defined in Runi.toml
     #[arg(long, value_name = "NAME", global = true, env = "RUNI_ENV")]
     pub env: Option<String>,
-    /// Value of a variable from Runi.toml, for this command
+    /// Override a variable from Runi.toml (repeatable)
     #[arg(long = "var", value_name = "NAME=VALUE", global = true, value_parser = variable)]
     pub variables: Vec<(String, String)>,
     /// When to use color (respects NO_COLOR)
@@ -91,7 +91,7 @@ pub(crate) struct Global {
     /// Print only data and errors
     #[arg(short, long, global = true)]
     pub quiet: bool,
-    /// The files of an artifact, for commands that use these instead of the files in the directory
+    /// Replaces the files on disk, for example with the contents of an artifact
     #[arg(skip)]
     pub files: Option<Arc<dyn FileTree>>,
     /// Print more details (-vv for even more)
@@ -116,7 +116,7 @@ pub(crate) enum ColorChoice {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum DiagnosticFormat {
-    /// Text with excerpts of the source
+    /// Text with source excerpts
     Human,
     /// One line per problem
     Concise,

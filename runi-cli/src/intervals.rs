@@ -23,10 +23,10 @@ const MAX_INTERVALS: usize = 50_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct IntervalArgs {
-    /// First hour, day or month of scenarios with `@interval`, such as 2026-01-05 (default: the last that has ended)
+    /// First interval to run or backfill, such as 2026-01-05 (default: the last complete one)
     #[arg(long, value_name = "TIME")]
     pub start: Option<Interval>,
-    /// Last hour, day or month of scenarios with `@interval` (default: the last that has ended)
+    /// Last interval to backfill, inclusive (default: the last complete one)
     #[arg(long, value_name = "TIME", requires = "start")]
     pub end: Option<Interval>,
 }

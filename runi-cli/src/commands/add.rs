@@ -14,25 +14,25 @@ use runi_lang::workspace::manifest::{self, FILE, PACKAGES, PackageSource, is_pac
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("source").required(true).args(["git", "artifact"]),
-    after_help = "The files are copied to `packages/NAME`; commit them, so that everybody has the same ones and reviews see what changes.\n\nExamples:\n  runi add base --git . --tag v1.0.0\n  runi add orders --artifact registry/orders:1.0.0"
+    after_help = "The package is vendored into `packages/NAME`. Commit it, so that builds are reproducible and updates show up in code review.\n\nExamples:\n  runi add base --git . --tag v1.0.0\n  runi add orders --artifact registry/orders:1.0.0"
 )]
 pub(crate) struct AddArgs {
     /// Name of the package in this workspace
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Git repository with the package: a URL or a directory
+    /// Git repository to fetch from: a URL or a directory
     #[arg(long, value_name = "URL")]
     pub git: Option<String>,
-    /// Tag of the repository
+    /// Git tag to use
     #[arg(long, value_name = "TAG", requires = "git", group = "reference")]
     pub tag: Option<String>,
-    /// Branch of the repository; `runi update` follows it
+    /// Git branch to track with `runi update`
     #[arg(long, value_name = "BRANCH", requires = "git", group = "reference")]
     pub branch: Option<String>,
-    /// Revision of the repository
+    /// Git revision to use
     #[arg(long, value_name = "REV", requires = "git", group = "reference")]
     pub rev: Option<String>,
-    /// Directory of the workspace in the repository (default: its root)
+    /// Workspace directory within the repository (default: the root)
     #[arg(long, value_name = "DIR", requires = "git")]
     pub subdirectory: Option<String>,
     /// Artifact with the package: DIR, DIR:VERSION or DIR@sha256:DIGEST

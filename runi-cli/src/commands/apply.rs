@@ -16,19 +16,19 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "New, changed and drifted scenarios run once, and so do those that read from them.\n\nExamples:\n  runi apply\n  runi apply --wait\n  runi apply release.plan"
+    after_help = "New, changed and drifted scenarios run once, followed by their downstream scenarios.\n\nExamples:\n  runi apply\n  runi apply --wait\n  runi apply release.plan"
 )]
 pub(crate) struct ApplyArgs {
-    /// Do exactly what this plan of `runi plan --out` says
+    /// Apply a plan saved by `runi plan --out`
     #[arg(value_name = "PLAN")]
     pub plan: Option<PathBuf>,
-    /// Do not run scenarios again that have drifted
+    /// Do not rerun drifted scenarios
     #[arg(long, conflicts_with = "plan")]
     pub keep_drift: bool,
-    /// Also remove scenarios and herds that the workspace does not declare any more
+    /// Also remove scenarios and herds that the workspace no longer declares
     #[arg(long)]
     pub remove: bool,
-    /// Wait until all runs have ended, and streams have caught up
+    /// Wait for runs to finish and streams to catch up
     #[arg(long)]
     pub wait: bool,
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The artifact is an OCI image layout in `.runi/artifact`. The same files give the same bytes on every machine.\n\nExamples:\n  runi build\n  runi build --format json"
+    after_help = "The artifact is written to `.runi/artifact` as an OCI image layout and covers all environments. Builds are reproducible.\n\nExamples:\n  runi build\n  runi build --format json"
 )]
 pub(crate) struct BuildArgs {
     /// Output format

@@ -31,7 +31,7 @@ pub(crate) struct CompileArgs {
     /// Directory for `--emit rust`
     #[arg(long, value_name = "DIRECTORY", required_if_eq("emit", "rust"))]
     pub out: Option<PathBuf>,
-    /// Hour, day or month for which SQL or Rust is written if a scenario has `@interval` (default: the last that has ended)
+    /// Interval to generate SQL or Rust for (default: the last complete one)
     #[arg(long, value_name = "TIME")]
     pub interval: Option<Interval>,
 }

@@ -53,7 +53,7 @@ pub(crate) struct DiffArgs {
 pub(crate) enum DiffFormat {
     /// Text with excerpts of both versions
     Human,
-    /// The comment of a pull request
+    /// A pull request comment
     Markdown,
     /// One JSON object (docs/schemas/diff-v1.json)
     Json,

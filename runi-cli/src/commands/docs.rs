@@ -11,13 +11,13 @@ use std::process::{Command, Stdio};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without words, it opens the documentation in a browser. It needs no network. For the pages about your own datasets, use `runi dashboard`.\n\nExamples:\n  runi docs\n  runi docs late rows\n  runi docs cluster.md#backups\n  runi docs --out site"
+    after_help = "Without arguments, opens the offline documentation in a browser. To browse your own datasets, use `runi dashboard`.\n\nExamples:\n  runi docs\n  runi docs late rows\n  runi docs cluster.md#backups\n  runi docs --out site"
 )]
 pub(crate) struct DocsArgs {
     /// Words to search for, or the address of a section to print
     #[arg(value_name = "WORD")]
     pub words: Vec<String>,
-    /// Write the site to this new directory, such as for a web server
+    /// Write the static site to this new directory
     #[arg(long, value_name = "DIR", conflicts_with = "words")]
     pub out: Option<PathBuf>,
     /// Output format of a search

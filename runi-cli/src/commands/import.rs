@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImportCommand {
-    /// Turn the models, seeds, sources, snapshots and tests of dbt into contracts and scenarios
+    /// Convert dbt models, seeds, sources, snapshots and tests to contracts and scenarios
     Dbt(DbtArgs),
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct DbtArgs {
     /// Directory of the new workspace
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
-    /// SQL of the project [default: from its `profiles.yml`]
+    /// SQL dialect of the project [default: from its `profiles.yml`]
     #[arg(long, value_name = "NAME")]
     #[arg(value_parser = PossibleValuesParser::new(Dialect::ALL.map(Dialect::name)).try_map(|name| Dialect::named(&name).ok_or("unknown dialect")))]
     dialect: Option<Dialect>,

@@ -28,17 +28,17 @@ use std::time::Duration;
 /// What `runi privacy erase` and `runi replay` have in common.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
-    /// Do it in the cluster, with the version, the secrets and the data that its runs have
+    /// Run on the cluster, using the deployed version, secrets and data
     #[arg(long)]
     pub cluster: bool,
-    /// Workspace in the cluster (default: that of the current directory)
+    /// Deployed workspace (default: the current workspace)
     #[arg(long, value_name = "NAME", requires = "cluster")]
     pub workspace: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct JobArgs {
-    /// Of the run
+    /// Run ID
     #[arg(long)]
     pub id: String,
     #[arg(long)]
@@ -47,13 +47,13 @@ pub(crate) struct JobArgs {
     pub artifact: Reference,
     #[arg(long)]
     pub policy: PathBuf,
-    /// In bytes
+    /// Memory limit in bytes
     #[arg(long)]
     pub memory: usize,
-    /// What is out of its reach, as a sentence
+    /// Description of a location that this job cannot reach
     #[arg(long)]
     pub not_reached: Vec<String>,
-    /// A reader in another herd whose state it does not see
+    /// Downstream scenario in another herd whose state this job cannot see
     #[arg(long)]
     pub untold: Vec<String>,
 }

@@ -14,19 +14,19 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The token is valid for an hour. Commands renew it as long as the provider agrees. In a job of GitHub Actions with the permission `id-token: write`, nobody has to confirm anything.\n\nExamples:\n  runi login runi-login-eyJhZGR…\n  runi login\n  runi login runi-login-eyJhZGR… --id-token token.txt"
+    after_help = "The token lasts one hour and is refreshed automatically. A GitHub Actions job with the `id-token: write` permission logs in without interaction.\n\nExamples:\n  runi login runi-login-eyJhZGR…\n  runi login\n  runi login runi-login-eyJhZGR… --id-token token.txt"
 )]
 pub(crate) struct LoginArgs {
-    /// Text that `runi cluster auth trust` prints (default: the cluster that you have used last)
+    /// Login string printed by `runi cluster auth trust` (default: the last cluster used)
     #[arg(value_name = "CLUSTER")]
     pub cluster: Option<Location>,
-    /// Address of the identity provider, if the cluster trusts several
+    /// Issuer URL of the identity provider, if the cluster trusts several
     #[arg(long, value_name = "URL")]
     pub provider: Option<String>,
-    /// Confirm it in a browser on this machine, and not on any device
+    /// Log in through a local browser instead of the device flow
     #[arg(long)]
     pub browser: bool,
-    /// File with a token that the provider has issued already, such as in a CI system
+    /// File with an existing OIDC ID token, for example from a CI system
     #[arg(long, value_name = "FILE", conflicts_with = "browser")]
     pub id_token: Option<PathBuf>,
 }

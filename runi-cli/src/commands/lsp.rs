@@ -19,7 +19,7 @@ const PREVIEW_ROWS: u32 = 20;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "An editor starts this command, and talks to it on stdin and stdout.\n\nExamples:\n  runi lsp\n  runi lsp --stdio --env dev"
+    after_help = "Editors start this command and communicate with it over stdin and stdout.\n\nExamples:\n  runi lsp\n  runi lsp --stdio --env dev"
 )]
 pub(crate) struct LspArgs {
     /// Use stdin and stdout; this is the default, and many editors pass it

@@ -60,7 +60,7 @@ pub(crate) const HEADINGS: &[(&str, &str)] = &[
 pub(crate) enum Command {
     /// Create a workspace
     Init(init::InitArgs),
-    /// Create a workspace from the project of another tool
+    /// Create a workspace from a dbt project
     #[command(subcommand)]
     Import(import::ImportCommand),
     /// Open or search the documentation
@@ -75,72 +75,72 @@ pub(crate) enum Command {
     Fmt(fmt::FmtArgs),
     /// Apply the fixes that `runi check` suggests
     Fix(fix::FixArgs),
-    /// Run goldens and examples
+    /// Run unit tests (examples) and snapshot tests (goldens)
     Test(test::TestArgs),
-    /// Check, test and run what each edit touches
+    /// Check, test and run affected scenarios on every edit
     Watch(watch::WatchArgs),
-    /// Explore tables with SQL, operations and paths, and export the result as a scenario
+    /// Explore data interactively and export the result as a scenario
     Repl(repl::ReplArgs),
     /// Print the rows of a source, a step or an output
     Show(show::ShowArgs),
-    /// Generate rows that keep a contract
+    /// Generate synthetic rows that satisfy a contract
     Synth(synth::SynthArgs),
-    /// Show how a scenario will run
+    /// Show a scenario's execution plan, or compile it to SQL or Rust
     Compile(compile::CompileArgs),
     /// Generate, check, export and version contracts
     #[command(subcommand)]
     Contract(contract::ContractCommand),
-    /// Use the contracts and steps of another workspace
+    /// Add a package of contracts and steps
     Add(add::AddArgs),
-    /// Fetch packages again
+    /// Update packages
     Update(update::UpdateArgs),
-    /// Add your own functions, steps, formats and connectors
+    /// Create plugins with custom functions, steps, formats and connectors
     #[command(subcommand)]
     Plugin(plugin::PluginCommand),
-    /// Serve an editor as its language server
+    /// Start the language server
     Lsp(lsp::LspArgs),
     /// Run scenarios
     Run(run::RunArgs),
-    /// List past runs
+    /// List past runs, and monitor or control cluster runs
     Runs(runs::RunsArgs),
-    /// Publish the outputs of one environment in another one
+    /// Promote outputs from one environment to another
     Promote(promote::PromoteArgs),
-    /// List the versions of a Delta table, and compact, clean up or restore it
+    /// Inspect and maintain Delta tables
     #[command(subcommand)]
     Table(table::TableCommand),
-    /// Let corrected records from the quarantine go through their scenario again
+    /// Reprocess quarantined records
     Replay(replay::ReplayArgs),
-    /// Show the changes between two versions, what they break, and who is affected
+    /// Compare two versions and report breaking changes and their impact
     Diff(diff::DiffArgs),
     /// Check, test and diff a pull request
     Ci(ci::CiArgs),
     /// Generate a changelog
     Changelog(changelog::ChangelogArgs),
-    /// Show where columns come from
+    /// Show column-level lineage
     Lineage(lineage::LineageArgs),
-    /// Show where sensitive fields go, and the record of processing activities
+    /// Report on, decrypt or erase personal data
     Privacy(privacy::PrivacyArgs),
-    /// Compile the workspace to an artifact that runs elsewhere
+    /// Build a deployable artifact from the workspace
     Build(build::BuildArgs),
-    /// Copy the signed artifact to a registry
+    /// Publish the signed artifact to a registry
     Publish(publish::PublishArgs),
     /// Sign, verify, inspect and transfer artifacts
     #[command(subcommand)]
     Artifact(artifact::ArtifactCommand),
-    /// Log in at a cluster with an identity provider
+    /// Log in to a cluster through an identity provider
     Login(login::LoginArgs),
     /// Show what `runi apply` would change in the cluster
     Plan(plan::PlanArgs),
-    /// Make the cluster run what the workspace declares
+    /// Deploy the workspace to the cluster
     Apply(apply::ApplyArgs),
     /// Show datasets, runs and lineage in a browser
     Dashboard(dashboard::DashboardArgs),
-    /// Run a cluster on this machine
+    /// Start a cluster server on this node
     Up(up::UpArgs),
-    /// List, add and remove the machines of the cluster
+    /// Manage a cluster's nodes, access, secrets and deployments
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Do an erasure or a replay in a slice
+    /// Run an erasure or a replay in a slice
     #[command(hide = true)]
     Job(job::JobArgs),
 }

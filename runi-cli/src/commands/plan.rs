@@ -19,13 +19,13 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Signs: + new, ~ changed, - removed, > runs again, ! has drifted: no run of this version has succeeded, * an override, ? needs approvals.\n\nExamples:\n  runi plan\n  runi plan --env prod --out release.plan\n  runi apply release.plan"
+    after_help = "Legend: + new, ~ changed, - removed, > rerun, ! drifted (no successful run of this version), * overridden, ? awaiting approval.\n\nExamples:\n  runi plan\n  runi plan --env prod --out release.plan\n  runi apply release.plan"
 )]
 pub(crate) struct PlanArgs {
-    /// File for the plan, so that `runi apply FILE` does exactly this
+    /// Save the plan for `runi apply FILE`
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Do not run scenarios again that have drifted
+    /// Do not rerun drifted scenarios
     #[arg(long)]
     pub keep_drift: bool,
     /// Output format

@@ -33,14 +33,14 @@ pub(crate) struct NewArgs {
     /// Name of the plugin, and of its directory in `plugins`
     #[arg(value_name = "NAME")]
     name: String,
-    /// Language of its code
+    /// Implementation language
     #[arg(long, value_enum, default_value_t = Language::Python)]
     language: Language,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Language {
-    /// A program, which you have to allow
+    /// An external process, which must be explicitly allowed
     Python,
     /// A WebAssembly component, which also runs in a cluster
     Rust,

@@ -21,16 +21,16 @@ use std::collections::BTreeSet;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The environment needs `outputs` in Runi.toml. If scenarios have read outputs of each other there, these are published too.\n\nExamples:\n  runi promote --env alice\n  runi promote clean-orders --env alice --to prod --yes"
+    after_help = "The source environment must set `outputs` in Runi.toml. Upstream outputs built in that environment are promoted too.\n\nExamples:\n  runi promote --env alice\n  runi promote clean-orders --env alice --to prod --yes"
 )]
 pub(crate) struct PromoteArgs {
-    /// Scenarios whose outputs are published (default: all that have run in the environment)
+    /// Scenarios to promote (default: all that have run in the environment)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
-    /// Environment that gets the outputs (default: the `base` of the environment)
+    /// Target environment (default: the source environment's `base`)
     #[arg(long, value_name = "NAME")]
     pub to: Option<String>,
-    /// Do it, instead of only saying what would be done
+    /// Apply the changes (default: dry run)
     #[arg(long)]
     pub yes: bool,
     /// Output format

@@ -21,16 +21,16 @@ use std::sync::Arc;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The artifact is then in REGISTRY/NAME, with all versions. The login for a registry on the network is that of `docker login`.\n\nExamples:\n  runi publish --to registry\n  runi publish --to registry --dry-run\n  runi publish --to oci://ghcr.io/acme"
+    after_help = "All versions are stored under REGISTRY/NAME. Remote registries use the credentials from `docker login`.\n\nExamples:\n  runi publish --to registry\n  runi publish --to registry --dry-run\n  runi publish --to oci://ghcr.io/acme"
 )]
 pub(crate) struct PublishArgs {
     /// A directory, or an OCI registry such as oci://ghcr.io/acme (default: `registry` under `[publish]` in Runi.toml)
     #[arg(long, value_name = "REGISTRY")]
     pub to: Option<String>,
-    /// Earlier artifact whose changes decide the version (default: the newest earlier one in the registry)
+    /// Baseline artifact for the version check (default: the previous version in the registry)
     #[arg(long, value_name = "ARTIFACT")]
     pub against: Option<Reference>,
-    /// Make all checks, and print what would be copied
+    /// Run all checks and print what would be uploaded
     #[arg(long)]
     pub dry_run: bool,
     /// Output format

@@ -23,16 +23,16 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without an option, it lists the records that wait. The exit code is 1 if a replayed record stays in the quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export edit.jsonl && runi replay clean-orders --from edit.jsonl\n  runi replay clean-orders --unchanged\n  runi replay clean-orders --cluster"
+    after_help = "Lists the quarantined records by default. Exits with 1 if a replayed record stays in quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export edit.jsonl && runi replay clean-orders --from edit.jsonl\n  runi replay clean-orders --unchanged\n  runi replay clean-orders --cluster"
 )]
 pub(crate) struct ReplayArgs {
-    /// Scenario whose quarantine has the records
+    /// Scenario that quarantined the records
     #[arg(value_name = "SCENARIO")]
     pub scenario: String,
-    /// Write the records to a new file, in which you can correct them
+    /// Export the records to a new file for correction
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "unchanged"])]
     pub export: Option<PathBuf>,
-    /// Replay the records of a file that `--export` has written
+    /// Replay the corrected records in an exported file
     #[arg(long, value_name = "FILE", conflicts_with = "unchanged")]
     pub from: Option<PathBuf>,
     /// Replay all records as they are, after a contract or a step was corrected

@@ -24,7 +24,7 @@ pub(crate) struct ShowArgs {
     /// Name of a source or a step; write SCENARIO.STEP if several scenarios have it
     #[arg(value_name = "STEP")]
     pub step: String,
-    /// Read what the sink of this name has written, instead of computing a step
+    /// Read a sink's output instead of computing a step
     #[arg(long)]
     pub output: bool,
     /// Print all rows
@@ -33,7 +33,7 @@ pub(crate) struct ShowArgs {
     /// Maximum number of rows
     #[arg(long, value_name = "N", default_value = "20")]
     pub limit: u32,
-    /// Hour, day or month, if the scenario has an `@interval`, such as 2026-01-05 (default: the last that has ended)
+    /// Interval for a scenario with `@interval`, such as 2026-01-05 (default: the last complete one)
     #[arg(long, value_name = "TIME")]
     pub start: Option<Interval>,
     /// Output format

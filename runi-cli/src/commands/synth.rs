@@ -23,10 +23,10 @@ const MAX_ROWS: u64 = 1 << 40;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The same seed gives the same rows, and files of different contracts that join.\n\nExamples:\n  runi synth OrderRaw --rows 1000 --seed 7 --out orders.parquet\n  runi synth OrderRaw --locale de-DE --violations --out orders.csv\n  runi synth OrderRaw --like data/orders.csv --out orders.jsonl"
+    after_help = "Output is deterministic. Files generated with the same seed preserve referential integrity across contracts.\n\nExamples:\n  runi synth OrderRaw --rows 1000 --seed 7 --out orders.parquet\n  runi synth OrderRaw --locale de-DE --violations --out orders.csv\n  runi synth OrderRaw --like data/orders.csv --out orders.jsonl"
 )]
 pub(crate) struct SynthArgs {
-    /// Contract that the rows keep
+    /// Contract that the rows must satisfy
     #[arg(value_name = "CONTRACT")]
     pub contract: String,
     /// File to write: .csv, .tsv, .jsonl, .parquet or .arrow
@@ -35,19 +35,19 @@ pub(crate) struct SynthArgs {
     /// Number of rows
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(..=MAX_ROWS))]
     pub rows: u64,
-    /// Number that decides all values
+    /// Random seed
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub seed: u64,
     /// Country of names, addresses and accounts: en-US, en-GB, de-DE, fr-FR or pt-BR
     #[arg(long, value_name = "LOCALE", default_value = "en-US", value_parser = locale)]
     pub locale: &'static Locale,
-    /// Number of rows of a contract that references lead to (default: 100); can be repeated
+    /// Row count of a referenced contract (repeatable; default: 100)
     #[arg(long, value_name = "CONTRACT=N", value_parser = rows_of)]
     pub rows_of: Vec<(String, u64)>,
-    /// Let each of the last rows break one rule, and print which as JSON
+    /// End with rows that each violate one rule, and print the violations as JSON
     #[arg(long)]
     pub violations: bool,
-    /// Real data whose distributions the rows follow; can be repeated for contracts that references lead to
+    /// Real data whose distributions to imitate (repeatable, for referenced contracts)
     #[arg(long, value_name = "[CONTRACT=]FILE")]
     pub like: Vec<String>,
 }

@@ -16,17 +16,17 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Without `--yes`, a command only says what it would do.")]
+#[command(after_help = "Commands that modify a table do a dry run unless you pass `--yes`.")]
 pub(crate) enum TableCommand {
     /// List the versions of a table
     History(HistoryArgs),
-    /// Combine small files, so that the table is read faster
+    /// Compact small files to speed up reads
     Compact(CompactArgs),
-    /// Give columns the wider types of a contract
+    /// Widen column types to match a contract
     Widen(WidenArgs),
     /// Delete the files of old versions
     Vacuum(VacuumArgs),
-    /// Go back to the rows of an earlier version
+    /// Restore an earlier version
     Restore(RestoreArgs),
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum TableCommand {
     after_help = "Examples:\n  runi table history out/orders\n  runi table history out/orders --last 100 --format json"
 )]
 pub(crate) struct HistoryArgs {
-    /// Directory or address of a Delta table
+    /// Path or URL of a Delta table
     #[arg(value_name = "TABLE")]
     pub table: String,
     /// Number of versions to list, newest first
@@ -49,10 +49,10 @@ pub(crate) struct HistoryArgs {
 /// The arguments of the commands that change a table.
 #[derive(Debug, Args)]
 pub(crate) struct TaskArgs {
-    /// Directory or address of a Delta table
+    /// Path or URL of a Delta table
     #[arg(value_name = "TABLE")]
     pub table: String,
-    /// Do it, instead of only saying what would be done
+    /// Apply the changes (default: dry run)
     #[arg(long)]
     pub yes: bool,
     /// Output format
@@ -71,7 +71,7 @@ pub(crate) struct CompactArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A sink that adds rows needs this after a field of its contract got a wider type, such as int64 instead of int32. Writes all files again.\n\nExamples:\n  runi table widen out/orders Order --yes"
+    after_help = "An incremental sink needs this after a contract field is widened, for example from int32 to int64. Rewrites all files.\n\nExamples:\n  runi table widen out/orders Order --yes"
 )]
 pub(crate) struct WidenArgs {
     #[command(flatten)]
@@ -88,7 +88,7 @@ pub(crate) struct WidenArgs {
 pub(crate) struct VacuumArgs {
     #[command(flatten)]
     pub task: TaskArgs,
-    /// Keep all versions of this time (default: the setting of the table, or 7d)
+    /// Retention period (default: the table's setting, or 7d)
     #[arg(long, value_name = "TIME")]
     pub keep: Option<Duration>,
 }
@@ -100,7 +100,7 @@ pub(crate) struct VacuumArgs {
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     pub task: TaskArgs,
-    /// The version to go back to; `runi table history` lists them
+    /// Version to restore, as listed by `runi table history`
     #[arg(long, value_name = "VERSION")]
     pub to: u64,
 }

@@ -24,7 +24,7 @@ pub(crate) struct UpdateArgs {
     /// Fetch exactly the revisions in Runi.lock, and exit with 3 if their contents differ from it
     #[arg(long)]
     pub locked: bool,
-    /// Refuse packages that are on other machines
+    /// Fail if a package requires network access
     #[arg(long)]
     pub offline: bool,
 }

@@ -19,10 +19,10 @@ use std::sync::Arc;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Names an artifact by the directory of its OCI image layout: DIR, DIR:VERSION or DIR@sha256:DIGEST.\n\nWith two artifacts, shows what has changed, as `runi diff` does, and exits with 3 if anything has.\n\nExamples:\n  runi artifact inspect\n  runi artifact inspect registry/orders:1.0.0\n  runi artifact inspect registry/orders:1.0.0 .runi/artifact"
+    after_help = "An artifact is referenced by its OCI image layout: DIR, DIR:VERSION or DIR@sha256:DIGEST.\n\nGiven two artifacts, prints a diff and exits with 3 if they differ.\n\nExamples:\n  runi artifact inspect\n  runi artifact inspect registry/orders:1.0.0\n  runi artifact inspect registry/orders:1.0.0 .runi/artifact"
 )]
 pub(crate) struct InspectArgs {
-    /// Artifact to show (default: that of the workspace, built if anything has changed)
+    /// Artifact to show (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
     pub artifact: Option<Reference>,
     /// Newer artifact to compare with

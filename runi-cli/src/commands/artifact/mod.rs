@@ -17,24 +17,24 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ArtifactCommand {
-    /// Test the artifact of the workspace, and sign it
+    /// Test and sign an artifact
     Sign(sign::SignArgs),
-    /// Copy an artifact from a registry
+    /// Download an artifact from a registry
     Pull(pull::PullArgs),
-    /// Write an artifact to one file
+    /// Pack an artifact into a tar archive
     Pack(pack::PackArgs),
-    /// Check an artifact and its signatures
+    /// Verify an artifact and its signatures
     Verify(verify::VerifyArgs),
-    /// Show what is in an artifact, or compare two
+    /// Show an artifact's contents, or compare two artifacts
     Inspect(inspect::InspectArgs),
-    /// Find artifacts and contracts in a registry
+    /// Search a registry for artifacts and contracts
     Search(search::SearchArgs),
-    /// Print the bill of materials of an artifact
+    /// Export an artifact's software bill of materials (SBOM)
     #[command(subcommand)]
     Sbom(sbom::SbomCommand),
-    /// Look for vulnerabilities, secrets and licences in an artifact
+    /// Scan an artifact for vulnerabilities, leaked secrets and license violations
     Secure(secure::SecureArgs),
-    /// Create, list, replace and revoke keys for signing
+    /// Manage signing keys
     #[command(subcommand)]
     Keys(keys::KeysCommand),
 }

@@ -12,10 +12,10 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "For machines without a network. Every command that takes an artifact also takes such a file.\n\nExamples:\n  runi artifact pack\n  runi artifact pack registry/orders:1.0.0 --out orders.tar"
+    after_help = "Useful for air-gapped hosts. Every command that accepts an artifact also accepts the archive.\n\nExamples:\n  runi artifact pack\n  runi artifact pack registry/orders:1.0.0 --out orders.tar"
 )]
 pub(crate) struct PackArgs {
-    /// Artifact to pack (default: that of the workspace, built if anything has changed)
+    /// Artifact to pack (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
     pub artifact: Option<Reference>,
     /// File to write (default: NAME-VERSION.tar)

@@ -11,13 +11,13 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Copies the signatures, too. `runi run --artifact` verifies them. The directory then has only this version.\n\nExamples:\n  runi artifact pull registry/orders\n  runi artifact pull registry/orders:1.0.0 --out artifacts/orders"
+    after_help = "Signatures are downloaded too, and verified by `runi run --artifact`. The target directory keeps only this version.\n\nExamples:\n  runi artifact pull registry/orders\n  runi artifact pull registry/orders:1.0.0 --out artifacts/orders"
 )]
 pub(crate) struct PullArgs {
     /// Artifact to copy: DIR, DIR:VERSION, DIR@sha256:DIGEST or oci://HOST/REPOSITORY
     #[arg(value_name = "ARTIFACT")]
     pub artifact: Reference,
-    /// Directory of the copy (default: the name of the artifact)
+    /// Target directory (default: the artifact's name)
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
     /// Output format

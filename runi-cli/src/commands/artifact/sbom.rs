@@ -9,7 +9,7 @@ use runi_sbom::Reference;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SbomCommand {
-    /// Print what an artifact consists of: Runi with its crates, contracts and datasets
+    /// Print the SBOM: Runi and its crates, contracts and datasets
     Export(SbomExportArgs),
 }
 
@@ -18,7 +18,7 @@ pub(crate) enum SbomCommand {
     after_help = "Examples:\n  runi artifact sbom export > orders.cdx.json\n  runi artifact sbom export .runi/artifact --format spdx"
 )]
 pub(crate) struct SbomExportArgs {
-    /// Artifact to describe (default: that of the workspace, built if anything has changed)
+    /// Artifact to describe (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
     pub artifact: Option<Reference>,
     /// Output format

@@ -12,10 +12,10 @@ use serde::Serialize;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Looks into the newest version of each artifact.\n\nExamples:\n  runi artifact search --in registry\n  runi artifact search email --in registry --format json\n  runi artifact search email --in oci://ghcr.io/acme"
+    after_help = "Searches the latest version of each artifact.\n\nExamples:\n  runi artifact search --in registry\n  runi artifact search email --in registry --format json\n  runi artifact search email --in oci://ghcr.io/acme"
 )]
 pub(crate) struct SearchArgs {
-    /// Part of a name (default: everything)
+    /// Substring to search for (default: list everything)
     #[arg(value_name = "TEXT", default_value = "")]
     pub text: String,
     /// A directory, or an OCI registry such as oci://ghcr.io/acme (default: `registry` under `[publish]` in Runi.toml)

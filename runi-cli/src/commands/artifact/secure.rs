@@ -16,22 +16,22 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The database is a directory with advisories of OSV, such as the unpacked https://osv-vulnerabilities.storage.googleapis.com/crates.io/all.zip. Runi itself needs no network.\n\nExamples:\n  runi artifact secure\n  runi artifact secure --db advisories --vex judged.openvex.json\n  runi artifact secure .runi/artifact --format sarif"
+    after_help = "The scan runs offline against a directory of OSV advisories, such as the unpacked https://osv-vulnerabilities.storage.googleapis.com/crates.io/all.zip.\n\nExamples:\n  runi artifact secure\n  runi artifact secure --db advisories --vex judged.openvex.json\n  runi artifact secure .runi/artifact --format sarif"
 )]
 pub(crate) struct SecureArgs {
-    /// Artifact to check (default: that of the workspace, built if anything has changed)
+    /// Artifact to scan (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
     pub artifact: Option<Reference>,
-    /// Directory with advisories in the format of OSV
+    /// Directory of OSV advisories
     #[arg(long, value_name = "DIR", env = "RUNI_ADVISORIES")]
     pub db: Option<PathBuf>,
     /// Maximum age of the newest advisory
     #[arg(long, value_name = "DAYS", default_value_t = 30)]
     pub max_age: u32,
-    /// OpenVEX file with vulnerabilities that do not matter here
+    /// OpenVEX file listing vulnerabilities that do not apply
     #[arg(long, value_name = "FILE")]
     pub vex: Vec<PathBuf>,
-    /// File with `[policy]` and `[lints]` (default: Runi.toml of the workspace)
+    /// File with `[policy]` and `[lints]` (default: the workspace's Runi.toml)
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
     /// Output format

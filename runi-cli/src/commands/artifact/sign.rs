@@ -23,16 +23,16 @@ use runi_test::report::TestResult;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`runi artifact keys generate` creates a key. In CI, the variable RUNI_SIGNING_KEY can contain one.\n\nExamples:\n  runi artifact sign\n  runi artifact sign --key release\n  runi artifact sign registry/orders:1.0.0\n  runi artifact sign --against registry/orders:1.0.0"
+    after_help = "Create a key with `runi artifact keys generate`. In CI, pass it in RUNI_SIGNING_KEY.\n\nExamples:\n  runi artifact sign\n  runi artifact sign --key release\n  runi artifact sign registry/orders:1.0.0\n  runi artifact sign --against registry/orders:1.0.0"
 )]
 pub(crate) struct SignArgs {
-    /// Artifact to sign, such as a published one (default: that of the workspace, built if anything has changed)
+    /// Artifact to sign (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
     pub artifact: Option<Reference>,
-    /// Also sign what has changed since this earlier artifact (default: the newest earlier one in the directory of `[publish]`)
+    /// Also attest the changes since this artifact (default: the previous version in the `[publish]` directory)
     #[arg(long, value_name = "ARTIFACT")]
     pub against: Option<Reference>,
-    /// Name of your key, or of the identity of this workflow (default: the only one that the workspace trusts)
+    /// Key or workflow identity to sign with (default: the only trusted one)
     #[arg(long, value_name = "NAME")]
     pub key: Option<String>,
 }

@@ -14,16 +14,16 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Works without a network. Keys and policy are those of `Runi.toml` in the current workspace, never those of the artifact.\n\nExamples:\n  runi artifact verify\n  runi artifact verify registry/orders:1.0.0\n  runi artifact verify registry/orders --policy Runi.toml\n  runi artifact verify out/orders.parquet"
+    after_help = "Works offline. Keys and policy come from the current workspace's `Runi.toml`, never from the artifact.\n\nExamples:\n  runi artifact verify\n  runi artifact verify registry/orders:1.0.0\n  runi artifact verify registry/orders --policy Runi.toml\n  runi artifact verify out/orders.parquet"
 )]
 pub(crate) struct VerifyArgs {
-    /// Artifact to verify (default: that of the workspace), or a file that a run with `--sign` has written
+    /// Artifact to verify, or an output file of `runi run --sign`
     #[arg(value_name = "ARTIFACT", default_value = ".runi/artifact")]
     pub artifact: String,
-    /// Signature of a file (default: those of the runs in this directory)
+    /// Signature bundle for an output file (default: search this directory's runs)
     #[arg(long, value_name = "FILE")]
     pub bundle: Option<PathBuf>,
-    /// File with `[keys]` and `[policy]` (default: Runi.toml of the workspace)
+    /// File with `[keys]` and `[policy]` (default: the workspace's Runi.toml)
     #[arg(long, value_name = "FILE")]
     pub policy: Option<PathBuf>,
     /// Output format

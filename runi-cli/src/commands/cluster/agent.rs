@@ -31,15 +31,15 @@ pub(crate) struct AgentArgs {
 /// What `runi up` and `runi cluster agent` have in common.
 #[derive(Debug, Args)]
 pub(crate) struct MachineArgs {
-    /// Join another cluster with the text that `runi cluster join-token` has printed, or with a file that contains it
+    /// Join a cluster with a join token, or a file that contains one
     #[arg(long, value_name = "TOKEN|FILE", value_parser = invitation)]
     pub join: Option<Invitation>,
     #[command(flatten)]
     pub own: StateArgs,
-    /// Data that scenarios can use, for all herds or for one
+    /// Data directory available to scenarios, optionally restricted to one herd
     #[arg(long, value_name = "[HERD=]DIR")]
     pub data: Vec<DataDirectory>,
-    /// What herds can demand of a machine with `[isolation] nodes`
+    /// Node label, which herds select with `[isolation] nodes`
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
     /// Keep runs away, unless their herd has this word in `[isolation] tolerates`
@@ -50,10 +50,10 @@ pub(crate) struct MachineArgs {
 /// Which machine of the cluster this is.
 #[derive(Debug, Args)]
 pub(crate) struct StateArgs {
-    /// Name of this machine in the cluster (default: the host name)
+    /// Node name (default: the host name)
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// Directory for the files of this machine (default: ~/.local/state/runi/cluster)
+    /// State directory of this node (default: ~/.local/state/runi/cluster)
     #[arg(long, value_name = "DIR")]
     pub state: Option<PathBuf>,
 }

@@ -13,13 +13,13 @@ use std::fmt::Write as _;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A herd demands approvals with `[approvals]` in its file. An approval counts for exactly one change, and never for your own.\n\nExamples:\n  runi cluster approve\n  runi cluster approve 9c1e52d08a3d4b7e9c215d0a7e4b9f136f1c0e52"
+    after_help = "A herd requires approvals through `[approvals]` in its file. Each approval covers exactly one change, and you cannot approve your own.\n\nExamples:\n  runi cluster approve\n  runi cluster approve 9c1e52d08a3d4b7e9c215d0a7e4b9f136f1c0e52"
 )]
 pub(crate) struct ApproveArgs {
-    /// Change to approve (default: list the changes that wait)
+    /// Change to approve (default: list pending changes)
     #[arg(value_name = "ID")]
     pub id: Option<String>,
-    /// Take your approval back
+    /// Withdraw your approval
     #[arg(long, requires = "id")]
     pub undo: bool,
     /// Output format

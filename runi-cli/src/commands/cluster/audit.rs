@@ -13,10 +13,10 @@ use runi_api::v1::{AuditRecord, ReadAuditRequest};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Each record has the hash of the one before, and every call checks them all. The exit code is 3 if somebody has changed the log. To notice that somebody has replaced the whole log, keep the last hash elsewhere.\n\nExamples:\n  runi cluster audit\n  runi cluster audit --herd finance\n  runi cluster audit --last 1000 --format json"
+    after_help = "The log is hash-chained and verified on every call. Exits with 3 if it has been tampered with. Store the last hash elsewhere to detect a replacement of the whole log.\n\nExamples:\n  runi cluster audit\n  runi cluster audit --herd finance\n  runi cluster audit --last 1000 --format json"
 )]
 pub(crate) struct AuditArgs {
-    /// Only the records of this herd; needs a role that can `read:audit` in it
+    /// Filter by herd; requires `read:audit` in that herd
     #[arg(long, value_name = "HERD", value_parser = NonEmptyStringValueParser::new())]
     pub herd: Option<String>,
     /// Number of records, newest last

@@ -15,16 +15,16 @@ use runi_model::diagnostics::nearest;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The numbers are those of the last successful run: the rows that it has written to the place, and all that it has quarantined.\n\nExamples:\n  runi cluster catalog\n  runi cluster catalog --herd finance --format json\n  runi cluster catalog out/orders.parquet\n  runi cluster catalog out/orders.parquet --annotate 'known-issue=The shop has sent no orders for May 3.'"
+    after_help = "The counts of written and quarantined rows come from the last successful run.\n\nExamples:\n  runi cluster catalog\n  runi cluster catalog --herd finance --format json\n  runi cluster catalog out/orders.parquet\n  runi cluster catalog out/orders.parquet --annotate 'known-issue=The shop has sent no orders for May 3.'"
 )]
 pub(crate) struct CatalogArgs {
-    /// Describe only this dataset, with its columns, contracts, annotations and runs: its place, or its id
+    /// Location or ID of a dataset to describe in detail
     #[arg(value_name = "DATASET")]
     pub dataset: Option<String>,
-    /// Only the datasets of this herd
+    /// Filter by herd
     #[arg(long, value_name = "HERD")]
     pub herd: Option<String>,
-    /// Give the dataset a line of text that all its readers see; an empty text removes it
+    /// Set an annotation on the dataset; an empty value removes it
     #[arg(long, value_name = "NAME=TEXT", value_parser = annotation, requires = "dataset")]
     pub annotate: Option<(String, String)>,
     /// Output format

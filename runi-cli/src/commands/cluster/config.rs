@@ -26,14 +26,14 @@ pub(crate) enum ConfigCommand {
         #[command(flatten)]
         of: WorkspaceArgs,
     },
-    /// End an override now
+    /// Remove an override
     #[command(after_help = "Examples:\n  runi cluster config unset clean-orders.memory")]
     Unset(NameArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct NameArgs {
-    /// A variable of Runi.toml, SCENARIO.cpu or SCENARIO.memory
+    /// A variable from Runi.toml, SCENARIO.cpu or SCENARIO.memory
     #[arg(value_name = "NAME")]
     pub name: String,
     #[command(flatten)]
@@ -42,18 +42,18 @@ pub(crate) struct NameArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Runs that start from now on get the value. It starts no run; `runi runs trigger` does.\n\nExamples:\n  runi cluster config set least 0.7 --until 2027-01-31 --env prod\n  runi cluster config set clean-orders.memory 4GiB --until 2027-01-31T06:00:00Z --reason INC-47"
+    after_help = "The override applies to future runs. Use `runi runs trigger` to start one.\n\nExamples:\n  runi cluster config set least 0.7 --until 2027-01-31 --env prod\n  runi cluster config set clean-orders.memory 4GiB --until 2027-01-31T06:00:00Z --reason INC-47"
 )]
 pub(crate) struct SetArgs {
     #[command(flatten)]
     pub name: NameArgs,
-    /// Value of the type of the variable, or an amount such as 2 or 4GiB
+    /// New value of the variable, or a quantity such as 2 or 4GiB
     #[arg(value_name = "VALUE", allow_negative_numbers = true)]
     pub value: String,
-    /// Last day in UTC, or the time at which it ends
+    /// Expiry: a date (inclusive, UTC) or a timestamp
     #[arg(long, value_name = "DATE", value_parser = end)]
     pub until: Timestamp,
-    /// Why, for your colleagues and the audit log
+    /// Reason to record in the audit log
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
 }

@@ -14,15 +14,15 @@ use runi_model::scalar::Date;
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Days are in UTC. Memory counts as it was reserved, and attempts that have failed count, too.\n\nExamples:\n  runi cluster cost\n  runi cluster cost --herd finance --by dataset\n  runi cluster cost --from 2026-01-01 --until 2026-01-31 --format focus"
+    after_help = "Dates are in UTC. Memory is charged by reservation, and failed attempts are included.\n\nExamples:\n  runi cluster cost\n  runi cluster cost --herd finance --by dataset\n  runi cluster cost --from 2026-01-01 --until 2026-01-31 --format focus"
 )]
 pub(crate) struct CostArgs {
     #[command(subcommand)]
     command: Option<CostCommand>,
-    /// Only this herd
+    /// Filter by herd
     #[arg(long, value_name = "HERD")]
     herd: Option<String>,
-    /// What gets a line of its own
+    /// Level to group by
     #[arg(long, value_enum, default_value_t = By::Scenario, value_name = "LEVEL")]
     by: By,
     /// First day (default: the first of the month)
@@ -31,7 +31,7 @@ pub(crate) struct CostArgs {
     /// Last day (default: today)
     #[arg(long, value_name = "DATE", value_parser = day)]
     until: Option<String>,
-    /// Output format; `focus` is CSV in the format FOCUS 1.0, with lines for each day
+    /// Output format; `focus` is FOCUS 1.0 CSV with daily rows
     #[arg(long, value_enum, default_value_t = Format::Human, value_name = "FORMAT")]
     format: Format,
 }
@@ -52,7 +52,7 @@ enum Format {
 
 #[derive(Debug, Subcommand)]
 enum CostCommand {
-    /// Set the prices from a day on; only administrators can
+    /// Set unit prices (administrators only)
     #[command(
         after_help = "Examples:\n  runi cluster cost set-prices --currency EUR --cpu 0.04 --memory 0.005"
     )]
@@ -61,22 +61,22 @@ enum CostCommand {
 
 #[derive(Debug, Args)]
 struct PricesArgs {
-    /// Code of ISO 4217, such as EUR
+    /// ISO 4217 currency code, such as EUR
     #[arg(long, value_name = "CODE")]
     currency: String,
-    /// For an hour of CPU time
+    /// Price per CPU-hour
     #[arg(long, value_name = "PRICE", default_value = "0")]
     cpu: f64,
-    /// For a GB of memory that is reserved for an hour
+    /// Price per GB-hour of reserved memory
     #[arg(long, value_name = "PRICE", default_value = "0")]
     memory: f64,
-    /// For a GB that is read
+    /// Price per GB read
     #[arg(long, value_name = "PRICE", default_value = "0")]
     read: f64,
-    /// For a GB that is written
+    /// Price per GB written
     #[arg(long, value_name = "PRICE", default_value = "0")]
     written: f64,
-    /// First day on which they count; they replace all later prices (default: today)
+    /// Effective date; replaces all later prices (default: today)
     #[arg(long, value_name = "DATE", value_parser = day)]
     from: Option<String>,
 }

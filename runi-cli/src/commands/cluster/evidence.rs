@@ -18,19 +18,19 @@ const DAYS: i64 = 90;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "This is evidence for an auditor. It does not say that anybody complies. The exit code is 3 if somebody has changed the audit log.\n\nExamples:\n  runi cluster evidence --framework soc2\n  runi cluster evidence --framework gdpr --herd finance\n  runi cluster evidence --framework iso27001 --from 2026-01-01 --until 2026-03-31 --format oscal"
+    after_help = "The report is evidence for an auditor, not a statement of compliance. Exits with 3 if the audit log has been tampered with.\n\nExamples:\n  runi cluster evidence --framework soc2\n  runi cluster evidence --framework gdpr --herd finance\n  runi cluster evidence --framework iso27001 --from 2026-01-01 --until 2026-03-31 --format oscal"
 )]
 pub(crate) struct EvidenceArgs {
-    /// Whose controls the evidence is sorted by
+    /// Compliance framework to map the evidence to
     #[arg(long, value_enum, value_name = "NAME")]
     pub framework: Framework,
-    /// First day of the period in UTC, or its first moment (default: 90 days before its end)
+    /// Start of the period: a UTC date or a timestamp (default: 90 days before the end)
     #[arg(long, value_name = "DATE", value_parser = start)]
     pub from: Option<Timestamp>,
-    /// Last day of the period in UTC, or the time at which it ends (default: today)
+    /// End of the period: a UTC date (inclusive) or a timestamp (default: today)
     #[arg(long, value_name = "DATE", value_parser = end)]
     pub until: Option<Timestamp>,
-    /// Only what is about this herd; needs a role that can `read:audit` in it
+    /// Filter by herd; requires `read:audit` in that herd
     #[arg(long, value_name = "HERD", value_parser = NonEmptyStringValueParser::new())]
     pub herd: Option<String>,
     /// Output format
@@ -44,7 +44,7 @@ pub(crate) enum EvidenceFormat {
     Human,
     /// JSON
     Json,
-    /// Assessment results of OSCAL, as JSON
+    /// OSCAL assessment results, as JSON
     Oscal,
 }
 

@@ -20,48 +20,48 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// List the machines
+    /// List the nodes and their health
     #[command(after_help = "Examples:\n  runi cluster status\n  runi cluster status --format json")]
     Status(FormatArgs),
-    /// Print a token with which a member or several agents can join for a day
+    /// Create a join token for one server or several agents, valid for a day
     JoinToken(nodes::JoinTokenArgs),
-    /// Prepare this machine so that `runi up` or `runi cluster agent` needs no token
+    /// Join this node to a cluster without starting it
     Join(nodes::JoinArgs),
-    /// Let the runs of this machine end, and take it out of the cluster
+    /// Drain this node and remove it from the cluster
     Leave(nodes::LeaveArgs),
-    /// Start no more runs on a machine
+    /// Stop scheduling runs on a node
     Drain(nodes::DrainArgs),
-    /// Remove a machine
+    /// Remove a node
     Remove(nodes::RemoveArgs),
-    /// Copy the whole state to a file
+    /// Back up the cluster state to a file
     Backup(nodes::BackupArgs),
-    /// Prepare a directory so that `runi up` founds a new cluster with a backup
+    /// Restore a backup, from which `runi up` bootstraps a new cluster
     Restore(nodes::RestoreArgs),
-    /// Run scenarios of a cluster on this machine
+    /// Start an agent, which executes runs on this node
     Agent(agent::AgentArgs),
-    /// Accounts of the cluster, and what they may do
+    /// Manage accounts, tokens and identity providers
     #[command(subcommand)]
     Auth(auth::AuthCommand),
-    /// Show who has changed what in the cluster
+    /// Show and verify the audit log
     Audit(audit::AuditArgs),
     /// Export access, approvals, changes and test results for an auditor
     Evidence(evidence::EvidenceArgs),
-    /// List and approve the changes that wait for approvals
+    /// List or approve pending changes
     Approve(approve::ApproveArgs),
-    /// Make the cluster run an earlier version of the workspace again
+    /// Roll back to an earlier version of the workspace
     Rollback(rollback::RollbackArgs),
-    /// Let the cluster follow a branch
+    /// Deploy continuously from a Git branch
     #[command(subcommand)]
     Gitops(gitops::GitopsCommand),
-    /// Override variables and limits in the cluster until a date
+    /// Temporarily override variables and resource limits
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Store, list and remove secrets of the cluster
+    /// Manage secrets
     #[command(subcommand)]
     Secret(secret::SecretCommand),
-    /// Show what the runs of the cluster have used, and what this costs
+    /// Report resource usage and cost
     Cost(cost::CostArgs),
-    /// List, describe and annotate the datasets of the cluster
+    /// List, describe and annotate datasets
     Catalog(catalog::CatalogArgs),
 }
 

@@ -21,10 +21,10 @@ use std::time::Duration;
     after_help = "`runi up --join` and `runi cluster agent --join` join and start in one step.\n\nExamples:\n  runi cluster join member.token --state /var/lib/runi\n  runi cluster join --agent runi-join-eyJhZGR…"
 )]
 pub(crate) struct JoinArgs {
-    /// The text that `runi cluster join-token` has printed, or a file that contains it
+    /// Join token from `runi cluster join-token`, or a file that contains it
     #[arg(value_name = "TOKEN|FILE", value_parser = invitation)]
     pub token: Invitation,
-    /// Only run scenarios, with `runi cluster agent`
+    /// Join as an agent instead of a server
     #[arg(long)]
     pub agent: bool,
     #[command(flatten)]
@@ -33,17 +33,17 @@ pub(crate) struct JoinArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Runi ends on this machine, and its keys and its copy of the state are removed. This needs no account. For a machine that is gone, use `runi cluster remove`.\n\nExamples:\n  runi cluster leave"
+    after_help = "Stops Runi on this node and deletes its keys and its replica of the state. No account is required. To remove an unreachable node, use `runi cluster remove`.\n\nExamples:\n  runi cluster leave"
 )]
 pub(crate) struct LeaveArgs {
-    /// Directory for the files of this machine (default: ~/.local/state/runi/cluster)
+    /// State directory of this node (default: ~/.local/state/runi/cluster)
     #[arg(long, value_name = "DIR")]
     pub state: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The file contains the keys of the cluster, so whoever has it can read all secrets.\n\nExamples:\n  runi cluster backup monday.backup"
+    after_help = "The backup contains the cluster's keys, so anyone who has it can read all secrets.\n\nExamples:\n  runi cluster backup monday.backup"
 )]
 pub(crate) struct BackupArgs {
     #[arg(value_name = "FILE")]
@@ -52,7 +52,7 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Accounts, secrets, scenarios and agents stay valid. Other members have to join again.\n\nExamples:\n  runi cluster restore monday.backup --state /var/lib/runi && runi up --state /var/lib/runi"
+    after_help = "Accounts, secrets, scenarios and agents remain valid. Other servers must rejoin.\n\nExamples:\n  runi cluster restore monday.backup --state /var/lib/runi && runi up --state /var/lib/runi"
 )]
 pub(crate) struct RestoreArgs {
     #[arg(value_name = "FILE")]
@@ -63,42 +63,42 @@ pub(crate) struct RestoreArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Members store the state of the cluster. It works while more than half of them do, so use 1, 3 or 5. Agents only run scenarios.\n\nExamples:\n  runi cluster join-token\n  runi cluster join-token --agent\n  runi cluster join-token --agent --herd finance --herd shop\n  runi cluster join-token --revoke"
+    after_help = "Servers replicate the cluster state and need a quorum, so run 1, 3 or 5 of them. Agents only execute runs.\n\nExamples:\n  runi cluster join-token\n  runi cluster join-token --agent\n  runi cluster join-token --agent --herd finance --herd shop\n  runi cluster join-token --revoke"
 )]
 pub(crate) struct JoinTokenArgs {
-    /// For machines that only run scenarios, with `runi cluster agent`
+    /// Create a token for agents instead of a server
     #[arg(long)]
     pub agent: bool,
-    /// Herd whose scenarios the machine may run (default: all herds)
+    /// Restrict the agents to a herd (repeatable; default: all herds)
     #[arg(long = "herd", value_name = "HERD", requires = "agent")]
     pub herds: Vec<String>,
-    /// End all tokens with which machines can join, such as after one was stolen
+    /// Revoke all join tokens
     #[arg(long, conflicts_with = "agent")]
     pub revoke: bool,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "This is for a machine that is gone; on one that works, use `runi cluster leave`. To join again, it needs an empty directory and a token. If it was stolen, also use `runi cluster join-token --revoke`.\n\nExamples:\n  runi cluster remove node-3"
+    after_help = "Use this for a node that is permanently down; on a healthy one, run `runi cluster leave`. To rejoin, the node needs an empty state directory and a join token. If it was compromised, also run `runi cluster join-token --revoke`.\n\nExamples:\n  runi cluster remove node-3"
 )]
 pub(crate) struct RemoveArgs {
-    /// Name of the machine
+    /// Node name
     #[arg(value_name = "NAME")]
     pub name: String,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Runs that have started go on.\n\nExamples:\n  runi cluster drain node-3 --wait\n  runi cluster drain node-3 --undo"
+    after_help = "Active runs continue.\n\nExamples:\n  runi cluster drain node-3 --wait\n  runi cluster drain node-3 --undo"
 )]
 pub(crate) struct DrainArgs {
-    /// Name of the machine
+    /// Node name
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Let it start runs again
+    /// Resume scheduling runs on the node
     #[arg(long)]
     pub undo: bool,
-    /// Wait until its runs have ended
+    /// Wait for the node's runs to finish
     #[arg(long, conflicts_with = "undo")]
     pub wait: bool,
 }

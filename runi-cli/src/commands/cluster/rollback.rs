@@ -13,22 +13,22 @@ use runi_api::v1::{ListReleasesRequest, MakePlanRequest};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without an option, the version before the current one runs again. The cluster has all artifacts, so this needs no repository.\n\nExamples:\n  runi cluster rollback\n  runi cluster rollback --list\n  runi cluster rollback --to sha256:3f2a --env prod"
+    after_help = "Rolls back to the previous version by default. The cluster stores all artifacts, so no repository is needed.\n\nExamples:\n  runi cluster rollback\n  runi cluster rollback --list\n  runi cluster rollback --to sha256:3f2a --env prod"
 )]
 pub(crate) struct RollbackArgs {
-    /// Only list the versions that were applied
+    /// List the deployed versions instead
     #[arg(long, conflicts_with = "to")]
     pub list: bool,
-    /// Digest of the version, or its beginning
+    /// Digest, or digest prefix, of the target version
     #[arg(long, value_name = "DIGEST")]
     pub to: Option<String>,
-    /// Workspace (default: that of the current directory)
+    /// Workspace name (default: the current workspace)
     #[arg(long, value_name = "NAME")]
     pub workspace: Option<String>,
     /// Also remove scenarios and herds that the earlier version does not declare
     #[arg(long)]
     pub remove: bool,
-    /// Wait until all runs have ended
+    /// Wait for runs to finish
     #[arg(long)]
     pub wait: bool,
 }

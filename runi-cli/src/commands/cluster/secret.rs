@@ -19,7 +19,7 @@ pub(crate) enum SecretCommand {
     Set(NameArgs),
     /// Replace a secret that the cluster has generated with a new one
     #[command(
-        after_help = "A password has to change where it is used, too: use `set` for it.\n\nExamples:\n  runi cluster secret rotate finance/mask-key --force"
+        after_help = "Use `set` for passwords, which must also be changed in the external system.\n\nExamples:\n  runi cluster secret rotate finance/mask-key --force"
     )]
     Rotate(ReplaceArgs),
     /// List secrets without their values
@@ -32,7 +32,7 @@ pub(crate) enum SecretCommand {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`set` reads the value from the standard input, or asks for it.\n\nExamples:\n  runi cluster secret set finance/mask-key\n  runi cluster secret set finance/warehouse < password.txt"
+    after_help = "Reads the value from stdin, or prompts for it.\n\nExamples:\n  runi cluster secret set finance/mask-key\n  runi cluster secret set finance/warehouse < password.txt"
 )]
 pub(crate) struct NameArgs {
     /// The herd and the name, as in `secret://HERD/NAME`
@@ -44,7 +44,7 @@ pub(crate) struct NameArgs {
 pub(crate) struct ReplaceArgs {
     #[command(flatten)]
     pub name: NameArgs,
-    /// Give up a value that the cluster has generated. Nobody can decrypt earlier rows with it any more, and masked values change
+    /// Discard a generated key; existing rows can no longer be decrypted, and masked values change
     #[arg(long)]
     pub force: bool,
 }

@@ -36,13 +36,13 @@ pub(crate) struct ContractGenArgs {
     /// Files to read; `-` reads stdin. With `--connection`, tables, schemas or topics (default: all)
     #[arg(value_name = "SOURCE", required_unless_present = "connection")]
     pub sources: Vec<PathBuf>,
-    /// Connection of the environment whose tables or topics are read
+    /// Connection to read tables or topics from
     #[arg(long, value_name = "NAME", conflicts_with_all = ["from", "dialect", "rows", "values"])]
     pub connection: Option<String>,
     /// Format of the sources (default: detected from the file name or content)
     #[arg(long, value_name = "FORMAT", value_parser = import_format)]
     pub from: Option<Format>,
-    /// Type to generate a contract for; can be repeated (default: all that are not part of others)
+    /// Type to generate a contract for (repeatable; default: all that are not part of others)
     #[arg(long = "type", value_name = "NAME")]
     pub types: Vec<String>,
     /// Name of the contract, if only one is generated
@@ -57,7 +57,7 @@ pub(crate) struct ContractGenArgs {
     /// Read only the first N rows of a data file, and mark no column as required or unique
     #[arg(long, value_name = "N")]
     pub rows: Option<u64>,
-    /// Write values of a data file into the contract: enums and ranges; not for personal data
+    /// Infer enums and ranges from the values in a data file, except for personal data
     #[arg(long)]
     pub values: bool,
     /// Output directory; `-` prints the contracts (default: directory of the existing contract, or contracts/)

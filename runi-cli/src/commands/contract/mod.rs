@@ -32,7 +32,7 @@ pub(crate) enum ContractCommand {
     History(history::ContractHistoryArgs),
     /// Restore an earlier version of a contract
     Rollback(rollback::ContractRollbackArgs),
-    /// Raise the versions of changed contracts
+    /// Bump the versions of changed contracts
     Bump(bump::ContractBumpArgs),
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct ContractValidateArgs {
     /// Data file to check against the contract
     #[arg(long, value_name = "FILE", requires = "name")]
     pub data: Option<String>,
-    /// Connection of the environment whose table or topic `--data` names
+    /// Connection that holds the table or topic named by `--data`
     #[arg(long, value_name = "NAME", requires = "data")]
     pub connection: Option<String>,
     /// Secret with the key of an encrypted Parquet file
@@ -41,7 +41,7 @@ pub(crate) struct ContractValidateArgs {
         conflicts_with = "connection"
     )]
     pub file_key: Option<String>,
-    /// Text that means null in a CSV file; can be repeated
+    /// String that represents null in a CSV file (repeatable)
     #[arg(long, value_name = "TOKEN")]
     pub null: Vec<String>,
     /// Output format

@@ -24,13 +24,13 @@ use tokio::sync::oneshot;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "It prints an address for your browser, and goes on until you press Ctrl-C. The pages show what your account may see.\n\nWith `--out`, it needs no cluster. The files show the runs in the log of this workspace, and have no rows of your data.\n\nExamples:\n  runi dashboard\n  runi dashboard --port 7412\n  runi dashboard --out public"
+    after_help = "Prints a URL and serves the dashboard, with your account's permissions, until you press Ctrl-C.\n\nWith `--out`, writes a static site from the local run log instead. It needs no cluster and contains no row data.\n\nExamples:\n  runi dashboard\n  runi dashboard --port 7412\n  runi dashboard --out public"
 )]
 pub(crate) struct DashboardArgs {
-    /// Port on this machine (default: any that is free)
+    /// Local port (default: any free port)
     #[arg(long, value_name = "PORT")]
     pub port: Option<u16>,
-    /// Write the pages of the workspace to this directory, and replace earlier ones
+    /// Write a static site to this directory, replacing an earlier one
     #[arg(long, value_name = "DIR", conflicts_with = "port")]
     pub out: Option<PathBuf>,
 }

@@ -28,7 +28,7 @@ pub(crate) struct DecryptArgs {
     /// Contract of the sink
     #[arg(long, value_name = "CONTRACT")]
     pub contract: String,
-    /// Secret of an earlier key; can be repeated
+    /// Secret that holds a previous key (repeatable)
     #[arg(long, value_name = "SECRET")]
     pub key: Vec<String>,
     /// Secret with the key of an encrypted Parquet file

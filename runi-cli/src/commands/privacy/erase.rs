@@ -22,7 +22,7 @@ use std::io::{IsTerminal, Read};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Without `--yes`, it only says what it would do. The exit code is 1 if something about the person may remain.\n\nExamples:\n  runi privacy erase Order.email=ann@example.com\n  runi privacy erase Order.email=ann@example.com --yes --format json\n  runi privacy erase Order.email=ann@example.com --cluster"
+    after_help = "This is a dry run unless you pass `--yes`. Exits with 1 if some of the data subject's data may remain.\n\nExamples:\n  runi privacy erase Order.email=ann@example.com\n  runi privacy erase Order.email=ann@example.com --yes --format json\n  runi privacy erase Order.email=ann@example.com --cluster"
 )]
 pub(crate) struct EraseArgs {
     /// CONTRACT.FIELD=VALUE, or CONTRACT.FIELD to read the value from stdin
@@ -31,21 +31,21 @@ pub(crate) struct EraseArgs {
     // The parser would quote further arguments in its error, and they may be the value.
     #[arg(hide = true, allow_negative_numbers = true)]
     pub surplus: Vec<String>,
-    /// Remove the rows for good, instead of only saying what would be done
+    /// Permanently delete the rows (default: dry run)
     #[arg(long)]
     pub yes: bool,
-    /// Also remove the rows of this contract that name the person, although they could be about others
+    /// Also delete this contract's rows that mention the subject, even if they may concern others
     #[arg(long, value_name = "CONTRACT")]
     pub with: Vec<String>,
-    /// All rows with the value or its keys are of one person, even if they look like those of several
+    /// Treat all matching rows as one person's, even if they appear to belong to several
     #[arg(long)]
     pub one_person: bool,
-    /// Remove the rows that tell the person's keys, even if a place that needs them cannot be reached
+    /// Delete the rows that hold the subject's keys even if a location that needs them is unreachable
     #[arg(long)]
     pub keep_going: bool,
     #[command(flatten)]
     pub place: ClusterArgs,
-    /// Herd in the cluster, if the scenarios are in several
+    /// Herd to erase from, if the workspace spans several
     #[arg(long, value_name = "NAME", requires = "cluster")]
     pub herd: Option<String>,
     /// Output format

@@ -14,7 +14,7 @@ use runi_lang::privacy::PrivacyReport;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The second part is the record of processing activities (GDPR, article 30). The table [privacy] of Runi.toml or of a herd has what only people know: controller, officer, purpose, subjects, recipients, transfers, measures.\n\nExamples:\n  runi privacy\n  runi privacy --env prod --format html > privacy.html"
+    after_help = "Without a subcommand, shows where sensitive fields flow and prints the record of processing activities (GDPR Article 30). Set controller, officer, purpose, subjects, recipients, transfers and measures under [privacy] in Runi.toml or in a herd.\n\nExamples:\n  runi privacy\n  runi privacy --env prod --format html > privacy.html"
 )]
 pub(crate) struct PrivacyArgs {
     #[command(subcommand)]
@@ -38,7 +38,7 @@ pub(crate) enum PrivacyFormat {
 pub(crate) enum PrivacyCommand {
     /// Print an output with its encrypted fields in plain text
     Decrypt(decrypt::DecryptArgs),
-    /// Remove the rows of a person from all outputs
+    /// Erase a data subject's rows from all outputs
     Erase(erase::EraseArgs),
 }
 

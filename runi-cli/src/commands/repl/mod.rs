@@ -27,10 +27,10 @@ pub(crate) struct ReplArgs {
     /// Data files, directories with them, or a database (default: the tables of the workspace)
     #[arg(value_name = "DATA")]
     pub data: Vec<PathBuf>,
-    /// Run this line instead of reading lines; can be repeated
+    /// Run this line instead of reading lines (repeatable)
     #[arg(short = 'c', long = "command", value_name = "LINE")]
     pub lines: Vec<String>,
-    /// Use only the tables of these scenarios; can be repeated
+    /// Use only the tables of these scenarios (repeatable)
     #[arg(long, value_name = "SELECTOR", conflicts_with = "data")]
     pub select: Vec<String>,
     /// Maximum number of rows for each line
@@ -39,7 +39,7 @@ pub(crate) struct ReplArgs {
     /// Maximum width of tables (default: that of the terminal)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(10..))]
     pub width: Option<u16>,
-    /// Hour, day or month for scenarios with `@interval`, such as 2026-01-05 (default: the last that has ended)
+    /// Interval for scenarios with `@interval`, such as 2026-01-05 (default: the last complete one)
     #[arg(long, value_name = "TIME", conflicts_with = "data")]
     pub start: Option<Interval>,
     /// Output format

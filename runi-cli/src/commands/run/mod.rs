@@ -38,36 +38,36 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Selectors: a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n\nExamples:\n  runi run\n  runi run clean-orders --env prod\n  runi run +clean-orders --format json\n  runi run --changed\n  runi run --jobs 4\n  runi run --artifact registry/orders:1.0.0"
+    after_help = "Selectors: a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with upstream scenarios), NAME+ (with downstream scenarios).\n\nExamples:\n  runi run\n  runi run clean-orders --env prod\n  runi run +clean-orders --format json\n  runi run --changed\n  runi run --jobs 4\n  runi run --artifact registry/orders:1.0.0"
 )]
 pub(crate) struct RunArgs {
     /// Scenarios to run (default: all)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
-    /// Only scenarios that changed since the base of `runi diff`, or since REF, and those that read from them
+    /// Run only scenarios changed since REF (default: the base of `runi diff`), and those downstream
     #[arg(long, value_name = "REF", num_args = 0..=1, require_equals = true, default_missing_value = "", conflicts_with = "scenarios")]
     pub changed: Option<String>,
     /// Run a verified artifact with the data in the current directory: DIR, DIR:VERSION or DIR@sha256:DIGEST
     #[arg(long, value_name = "ARTIFACT", conflicts_with = "changed")]
     pub artifact: Option<Reference>,
-    /// File with `[keys]` and `[policy]` for the artifact (default: Runi.toml of the workspace)
+    /// File with `[keys]` and `[policy]` for the artifact (default: the workspace's Runi.toml)
     #[arg(long, value_name = "FILE", requires = "artifact")]
     pub policy: Option<PathBuf>,
     #[command(flatten)]
     pub intervals: IntervalArgs,
-    /// Keep streams running until a signal, and go on after errors of the environment; JSON is one line for each batch
+    /// Run streams until interrupted, retrying transient errors; JSON output has one line per batch
     #[arg(long, conflicts_with_all = ["close", "rerun", "sign", "changed"])]
     pub follow: bool,
-    /// End streams: after the records that are there now, write all open windows
+    /// Close streams: process the available records, then flush all open windows
     #[arg(long)]
     pub close: bool,
-    /// Let streams and `since=` go on although records are gone, or their state does not fit the changed scenario
+    /// Resume streams and incremental sources despite lost records or an incompatible checkpoint
     #[arg(long)]
     pub accept_gaps: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
-    /// Intervals or scenarios that compute their rows at the same time, each with `--memory`; they still publish in order
+    /// Intervals or scenarios to compute in parallel, each with its own `--memory`; they still commit in order
     #[arg(long, short = 'j', value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub jobs: u16,
     /// Workers per source (default: one per core, or one for small inputs)
@@ -76,16 +76,16 @@ pub(crate) struct RunArgs {
     /// Memory for joins, sorts and aggregates before they spill to disk, such as 512MB; also limits the size of computed values
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_memory)]
     pub memory: usize,
-    /// Continue after a scenario failed, but skip those that depend on it
+    /// Continue after a failure, skipping only downstream scenarios
     #[arg(long)]
     pub keep_going: bool,
     /// Wait while another run writes the same outputs
     #[arg(long)]
     pub wait: bool,
-    /// Sign which files the runs have written, with the key of this name (default: the only one that the workspace trusts)
+    /// Sign the output files with this key (default: the only trusted one)
     #[arg(long, value_name = "KEY", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub sign: Option<String>,
-    /// Run intervals that are done, and add rows to tables even if an earlier run has added the same rows; with SINK, only to the table of this sink
+    /// Rerun completed intervals, reread incremental sources and write already committed batches again, without truncating tables; with SINK, keep checkpoints and force only that sink
     #[arg(long, value_name = "SINK", num_args = 0..=1, require_equals = true)]
     pub rerun: Option<Option<String>>,
 }

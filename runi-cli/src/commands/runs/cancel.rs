@@ -12,13 +12,13 @@ use runi_api::v1::{CancelRunRequest, ListRunsRequest, Run};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The runs that wait for its output do not start.\n\nExamples:\n  runi runs cancel clean-orders\n  runi runs cancel load-orders --all"
+    after_help = "Downstream runs that are waiting for it are skipped.\n\nExamples:\n  runi runs cancel clean-orders\n  runi runs cancel load-orders --all"
 )]
 pub(crate) struct CancelArgs {
-    /// Run id, or a scenario, whose last run is meant
+    /// Run ID, or a scenario name for its latest run
     #[arg(value_name = "RUN")]
     pub run: String,
-    /// Stop all runs of its scenario that have not ended, such as a backfill
+    /// Cancel all unfinished runs of the scenario, such as a backfill
     #[arg(long)]
     pub all: bool,
 }

@@ -14,10 +14,10 @@ use runi_model::record::RunRecord;
     after_help = "Examples:\n  runi runs logs clean-orders\n  runi runs logs clean-orders --follow"
 )]
 pub(crate) struct LogsArgs {
-    /// Run id, or a scenario, whose last run is meant
+    /// Run ID, or a scenario name for its latest run
     #[arg(value_name = "RUN")]
     pub run: String,
-    /// Go on until the run has ended
+    /// Stream the log until the run finishes
     #[arg(short, long)]
     pub follow: bool,
 }

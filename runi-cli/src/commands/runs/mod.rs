@@ -34,7 +34,7 @@ use std::num::NonZeroUsize;
 pub(crate) struct RunsArgs {
     #[command(subcommand)]
     pub command: Option<RunsCommand>,
-    /// Name of a scenario, or the start of a run id (default: all runs)
+    /// Scenario name or run ID prefix (default: all runs); put it after `--` if it is also a subcommand
     #[arg(value_name = "SCENARIO")]
     pub scenario: Option<String>,
     /// Number of runs to list, newest first
@@ -43,10 +43,10 @@ pub(crate) struct RunsArgs {
     /// Verify the hash chain of the log; exit with 3 if it is broken
     #[arg(long)]
     pub verify: bool,
-    /// List the hours, days or months that the outputs have or lack, and which code has made them
+    /// List completed and missing intervals, and the code version that produced them
     #[arg(long, conflicts_with_all = ["verify", "cluster"])]
     pub intervals: bool,
-    /// List the runs of the cluster, not those of the workspace
+    /// List cluster runs instead of local runs
     #[arg(long, conflicts_with = "verify")]
     pub cluster: bool,
     /// Output format
@@ -56,24 +56,24 @@ pub(crate) struct RunsArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RunsCommand {
-    /// List the scenarios of the cluster, or their schedules
+    /// List deployed scenarios or their schedules
     Ps(ps::PsArgs),
-    /// Print what a run of the cluster has printed
+    /// Print the log of a cluster run
     Logs(logs::LogsArgs),
-    /// Explain what has happened to a run of the cluster
+    /// Explain the scheduling decisions for a cluster run
     Why(why::WhyArgs),
-    /// Run scenarios of the cluster again
+    /// Trigger or backfill deployed scenarios
     Trigger(trigger::TriggerArgs),
-    /// Stop a run of the cluster
+    /// Cancel a cluster run
     Cancel(cancel::CancelArgs),
-    /// Let schedules start no more runs, and stop streams
+    /// Pause schedules and streams
     #[command(
-        after_help = "The runs of a schedule go on if they have started, and `runi runs trigger` still works for them.\n\nExamples:\n  runi runs pause clean-orders\n  runi runs pause --env prod"
+        after_help = "Scheduled runs that have already started continue, and `runi runs trigger` still works.\n\nExamples:\n  runi runs pause clean-orders\n  runi runs pause --env prod"
     )]
     Pause(pause::PauseArgs),
-    /// Let paused schedules and streams go on
+    /// Resume paused schedules and streams
     #[command(
-        after_help = "They catch up with what they have missed, as far as `catch_up` allows.\n\nExamples:\n  runi runs resume clean-orders"
+        after_help = "Missed runs are caught up, as far as `catch_up` allows.\n\nExamples:\n  runi runs resume clean-orders"
     )]
     Resume(pause::PauseArgs),
 }

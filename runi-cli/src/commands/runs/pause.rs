@@ -10,10 +10,10 @@ use runi_api::v1::PauseSchedulesRequest;
 
 #[derive(Debug, Args)]
 pub(crate) struct PauseArgs {
-    /// Streams, and scenarios with a schedule (default: all)
+    /// Streams or scheduled scenarios (default: all)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
-    /// Workspace of the scenarios (default: that of the current directory)
+    /// Workspace name (default: the current workspace)
     #[arg(long, value_name = "NAME")]
     pub workspace: Option<String>,
 }

@@ -11,13 +11,13 @@ use runi_api::v1::{ListScenariosRequest, ListSchedulesRequest};
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A scenario is late if no run has succeeded an hour after it was due, or after what `@schedule(late=…)` says. Times are in UTC.\n\nExamples:\n  runi runs ps\n  runi runs ps --schedules\n  runi runs ps --late --format json"
+    after_help = "A scenario is late if no run succeeds within an hour of its due time; `@schedule(late=…)` changes this threshold. Times are in UTC.\n\nExamples:\n  runi runs ps\n  runi runs ps --schedules\n  runi runs ps --late --format json"
 )]
 pub(crate) struct PsArgs {
-    /// Only the scenarios of this workspace
+    /// Filter by workspace
     #[arg(long, value_name = "NAME")]
     pub workspace: Option<String>,
-    /// Show when the scenarios run by themselves
+    /// List schedules instead of scenarios
     #[arg(long)]
     pub schedules: bool,
     /// Show the schedules that are late; exit with 1 if there are any

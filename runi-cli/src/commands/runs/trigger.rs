@@ -13,24 +13,24 @@ use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "NAME+ also runs the scenarios that depend on NAME. With `--start`, each interval gets a run of its own. A stream without a schedule restarts, but only if it is named.\n\nExamples:\n  runi runs trigger clean-orders\n  runi runs trigger load-orders+ --start 2026-01-01 --end 2026-01-31\n  runi runs trigger --workspace shop --env prod --wait"
+    after_help = "NAME+ includes downstream scenarios. `--start` begins a backfill with one run per interval. An unscheduled stream restarts only if you name it.\n\nExamples:\n  runi runs trigger clean-orders\n  runi runs trigger load-orders+ --start 2026-01-01 --end 2026-01-31\n  runi runs trigger --workspace shop --env prod --wait"
 )]
 pub(crate) struct TriggerArgs {
     /// Scenarios to run (default: all)
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
-    /// Workspace of the scenarios (default: that of the current directory)
+    /// Workspace name (default: the current workspace)
     #[arg(long, value_name = "NAME")]
     pub workspace: Option<String>,
     #[command(flatten)]
     pub intervals: IntervalArgs,
-    /// Also run intervals that are done
+    /// Also rerun completed intervals
     #[arg(long, requires = "start")]
     pub rerun: bool,
-    /// Let the named scenarios go on although records are gone, or their state does not fit the changed scenario
+    /// Resume the named scenarios despite lost records or an incompatible checkpoint
     #[arg(long, requires = "scenarios")]
     pub accept_gaps: bool,
-    /// Wait until all runs have ended, and streams have caught up
+    /// Wait for runs to finish and streams to catch up
     #[arg(long)]
     pub wait: bool,
 }

@@ -15,10 +15,10 @@ const AGENTS: usize = 10;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Below a decision about where the run starts, it says of each agent whether it could take the run at that time.\n\nExamples:\n  runi runs why clean-orders"
+    after_help = "Each placement decision lists the agents and whether they were eligible at the time.\n\nExamples:\n  runi runs why clean-orders"
 )]
 pub(crate) struct WhyArgs {
-    /// Run id, or a scenario, whose last run is meant
+    /// Run ID, or a scenario name for its latest run
     #[arg(value_name = "RUN")]
     pub run: String,
     /// Output format

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct CoverageArgs {
-    /// List what no test reaches, and write coverage.json, lcov.info and index.html
+    /// Report test coverage, and write coverage.json, lcov.info and index.html
     #[arg(long, conflicts_with_all = ["artifact"])]
     pub coverage: bool,
     /// Directory for the reports of --coverage
@@ -23,7 +23,7 @@ pub(crate) struct CoverageArgs {
         requires = "coverage"
     )]
     pub coverage_out: PathBuf,
-    /// Fail if less is covered, of everything (80) or of one kind (guard=100)
+    /// Minimum coverage, overall (80) or for one kind (guard=100)
     #[arg(long, value_name = "[KIND=]PERCENT", value_parser = minimum, requires = "coverage")]
     #[arg(conflicts_with_all = ["partition", "changed_since"])]
     pub fail_under: Vec<Minimum>,

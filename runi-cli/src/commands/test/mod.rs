@@ -33,7 +33,7 @@ use tempfile::TempDir;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Selectors: the name of a step; for scenarios a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with the scenarios it depends on), NAME+ (with the scenarios that depend on it).\n`runi watch` tests after each edit.\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update\n  runi test --coverage\n  runi test clean-orders --properties --rows 20\n  runi test --changed-since origin/main --partition 1/2 --format junit"
+    after_help = "Selectors: a step name, a scenario name or glob, @tag, layer:NAME, domain:NAME, +NAME (with upstream scenarios), NAME+ (with downstream scenarios).\nUse `runi watch` to test on every edit.\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update\n  runi test --coverage\n  runi test clean-orders --properties --rows 20\n  runi test --changed-since origin/main --partition 1/2 --format junit"
 )]
 pub(crate) struct TestArgs {
     /// Scenarios or steps to test (default: all)
@@ -42,7 +42,7 @@ pub(crate) struct TestArgs {
     /// Test a verified artifact instead of the workspace: DIR, DIR:VERSION or DIR@sha256:DIGEST
     #[arg(long, value_name = "ARTIFACT", conflicts_with_all = ["update", "review"])]
     pub artifact: Option<Reference>,
-    /// File with `[keys]` and `[policy]` for the artifact (default: Runi.toml of the workspace)
+    /// File with `[keys]` and `[policy]` for the artifact (default: the workspace's Runi.toml)
     #[arg(long, value_name = "FILE", requires = "artifact")]
     pub policy: Option<PathBuf>,
     #[command(flatten)]
@@ -50,10 +50,10 @@ pub(crate) struct TestArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = TestFormat::Human, value_name = "FORMAT")]
     pub format: TestFormat,
-    /// Only what has changed since the merge base with this revision, also without a commit
+    /// Run only tests affected since the merge base with REF, including uncommitted changes
     #[arg(long, value_name = "REF", conflicts_with = "artifact")]
     pub changed_since: Option<String>,
-    /// Only one of several parts, such as 2/3
+    /// Run one shard of the tests, such as 2/3
     #[arg(long, value_name = "I/N")]
     pub partition: Option<Partition>,
     /// Run each test N times to find flakes (default: only a test that fails runs again)

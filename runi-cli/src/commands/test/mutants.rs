@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Debug, Args)]
 pub(crate) struct MutantArgs {
-    /// Make small mistakes in steps and contracts, and report those that no test notices
+    /// Run mutation tests on steps and contracts, and report surviving mutants
     #[arg(long, conflicts_with_all = ["update", "review", "artifact", "coverage", "repeat"])]
     pub mutants: bool,
 }

@@ -15,14 +15,14 @@ use runi_test::suite::{Definition, Selection, Suite, Test};
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct PropertyArgs {
-    /// Also run each scenario on synthetic rows, and check what must hold for all valid rows
+    /// Also run property tests on synthetic rows
     #[arg(long, group = "synthetic", conflicts_with_all = ["mutants", "update", "review"])]
     pub properties: bool,
-    /// Propose `Examples:` tables for what no test covers, and add them to the features if you agree
+    /// Generate `Examples:` tables for uncovered code, and add them after confirmation
     #[arg(long, groups = ["synthetic", "writes"])]
     #[arg(conflicts_with_all = ["artifact", "review", "format", "changed_since", "partition", "repeat", "coverage", "mutants"])]
     pub write_examples: bool,
-    /// Another seed gives other rows for --properties and --write-examples (default: 0)
+    /// Random seed for --properties and --write-examples (default: 0)
     #[arg(long, value_name = "N", conflicts_with = "mutants")]
     pub seed: Option<u64>,
     /// Rows of each source for --properties and --write-examples (default: 100)

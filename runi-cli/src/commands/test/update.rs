@@ -11,13 +11,13 @@ use std::io::IsTerminal;
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct UpdateArgs {
-    /// Show how goldens would change, and overwrite them if you agree
+    /// Show changes to goldens, and overwrite them after confirmation
     #[arg(long, group = "writes")]
     pub update: bool,
     /// Write goldens or examples without asking
     #[arg(long, requires = "writes")]
     pub yes: bool,
-    /// Accept or skip the change of each golden in turn
+    /// Review changed goldens one at a time
     #[arg(long, conflicts_with_all = ["update", "yes"])]
     pub review: bool,
 }

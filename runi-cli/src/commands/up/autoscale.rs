@@ -11,13 +11,13 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Autoscaling")]
 pub(crate) struct AutoscaleArgs {
-    /// Shell command that starts an agent with the name $RUNI_NODE; its input is the token for --join
+    /// Shell command that starts an agent named $RUNI_NODE; it receives the join token on stdin
     #[arg(long, value_name = "COMMAND", requires_all = ["scale_down_command", "autoscale_max"])]
     pub scale_up_command: Option<String>,
-    /// Shell command that ends the machine $RUNI_NODE, and succeeds if there is none
+    /// Idempotent shell command that terminates the node $RUNI_NODE
     #[arg(long, value_name = "COMMAND", requires = "scale_up_command")]
     pub scale_down_command: Option<String>,
-    /// Added machines that the cluster keeps, even if they are idle
+    /// Minimum number of autoscaled nodes
     #[arg(
         long,
         value_name = "N",
@@ -25,16 +25,16 @@ pub(crate) struct AutoscaleArgs {
         requires = "scale_up_command"
     )]
     pub autoscale_min: u16,
-    /// Greatest number of added machines
+    /// Maximum number of autoscaled nodes
     #[arg(long, value_name = "N", requires = "scale_up_command")]
     pub autoscale_max: Option<u16>,
-    /// How long a run waits for a machine before one is added
+    /// How long a run must be pending before a node is added
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration, requires = "scale_up_command")]
     pub scale_up_after: Duration,
-    /// How long an added machine is idle before it is removed
+    /// How long an autoscaled node must be idle before it is removed
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration, requires = "scale_up_command")]
     pub scale_down_after: Duration,
-    /// How long a command may take, and an added machine to connect
+    /// Timeout for a scaling command, and for a new node to connect
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration, requires = "scale_up_command")]
     pub scale_timeout: Duration,
 }

@@ -21,22 +21,22 @@ use std::sync::Arc;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The cluster consists of this process. It writes credentials for you, so that `runi apply`, `runi runs ps` and other commands find it. Without `--data`, scenarios can use the workspace in the current directory.\n\nExamples:\n  runi up\n  runi up --data finance=/srv/finance --data shop=/srv/shop\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.1\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.2 --join runi-join-eyJhZGR…\n  runi up --scale-up-command ./add-machine --scale-down-command ./remove-machine --autoscale-max 10"
+    after_help = "Without `--join`, bootstraps a single-node cluster and saves credentials for `runi apply` and other client commands. Without `--data`, scenarios can access the current workspace.\n\nExamples:\n  runi up\n  runi up --data finance=/srv/finance --data shop=/srv/shop\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.1\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.2 --join runi-join-eyJhZGR…\n  runi up --scale-up-command ./add-node --scale-down-command ./remove-node --autoscale-max 10"
 )]
 pub(crate) struct UpArgs {
-    /// Address for other programs and machines
+    /// Address to listen on
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7411")]
     pub listen: SocketAddr,
-    /// Host name or IP address under which other machines reach this one (default: that of --listen)
+    /// Host name or IP address to advertise to other nodes (default: the --listen address)
     #[arg(long, value_name = "HOST")]
     pub address: Option<String>,
-    /// Public address of this cluster as an issuer of tokens for runs (default: that of its first member)
+    /// Public issuer URL for run tokens (default: the bootstrap node's address)
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
-    /// Further name under which browsers reach the dashboard, such as that of a proxy (repeatable)
+    /// Additional host name for the dashboard, such as a reverse proxy's (repeatable)
     #[arg(long = "dashboard-host", value_name = "HOST")]
     pub dashboard_hosts: Vec<String>,
-    /// Calls that an account may make each second
+    /// Maximum API calls per second for each account
     #[arg(long, value_name = "CALLS", default_value = "1000")]
     pub rate_limit: NonZeroU32,
     #[command(flatten)]

@@ -27,19 +27,19 @@ use std::time::Instant;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Selectors are those of `runi test`. Ctrl-C ends the command.\n\nExamples:\n  runi watch\n  runi watch clean-orders+ --run\n  runi watch --poll --format json"
+    after_help = "Accepts the same selectors as `runi test`. Press Ctrl-C to stop.\n\nExamples:\n  runi watch\n  runi watch clean-orders+ --run\n  runi watch --poll --format json"
 )]
 pub(crate) struct WatchArgs {
     /// Scenarios or steps to test and run (default: all)
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
-    /// Also run the scenarios that an edit touches, and those that read from them
+    /// Also run affected scenarios and those downstream
     #[arg(long)]
     pub run: bool,
-    /// Let these runs write to any environment, and to places outside of the workspace
+    /// Allow runs to write to any environment and outside the workspace
     #[arg(long, requires = "run")]
     pub yes: bool,
-    /// Find changes by the times of files, for example in a network file system
+    /// Poll for changes, for example on a network file system
     #[arg(long)]
     pub poll: bool,
     /// Output format; JSON is one line for each event

@@ -11,16 +11,16 @@ use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Asks for a passphrase, unless the variable RUNI_KEY_PASSPHRASE has one. The public key is written to `Runi.toml`; commit it.\n\nExamples:\n  runi artifact keys generate release\n  runi artifact keys generate release --until 2030-12-31"
+    after_help = "Prompts for a passphrase unless RUNI_KEY_PASSPHRASE is set. The public key is added to `Runi.toml`, which you should commit.\n\nExamples:\n  runi artifact keys generate release\n  runi artifact keys generate release --until 2030-12-31"
 )]
 pub(crate) struct KeysGenerateArgs {
     /// Name of the key
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Last day on which its signatures count (default: no end)
+    /// Expiry date of the key (default: never)
     #[arg(long, value_name = "DATE")]
     pub until: Option<Date>,
-    /// What it may sign: artifacts, packages or outputs, with commas between them (default: all)
+    /// Comma-separated key usages: artifacts, packages, outputs (default: all)
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     pub signs: Vec<Purpose>,
 }

@@ -18,15 +18,15 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeysCommand {
-    /// Create a key for signing, and trust it in this workspace
+    /// Generate a signing key and trust it in this workspace
     Generate(generate::KeysGenerateArgs),
-    /// Trust an existing key, such as that of a colleague
+    /// Trust an existing public key or workflow identity
     Trust(trust::KeysTrustArgs),
     /// List the keys that this workspace trusts
     List(list::KeysListArgs),
-    /// Replace a key; the old one stays valid for some time
+    /// Rotate a key, keeping the old one valid for a grace period
     Rotate(rotate::KeysRotateArgs),
-    /// Stop trusting a key, also for earlier signatures
+    /// Revoke a key and invalidate all of its signatures
     Revoke(revoke::KeysRevokeArgs),
 }
 

@@ -9,7 +9,7 @@ use runi_lang::workspace::manifest::TrustedKey;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Use this when somebody else may know the key. Everything that it signed has to be signed again with another key.\n\nExamples:\n  runi artifact keys revoke release"
+    after_help = "Use this if the key may be compromised. Everything it signed must be re-signed with another key.\n\nExamples:\n  runi artifact keys revoke release"
 )]
 pub(crate) struct KeysRevokeArgs {
     /// Name of the key

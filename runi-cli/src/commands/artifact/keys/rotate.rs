@@ -12,13 +12,13 @@ use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Until the old key ends, artifacts with its signature still run. `runi artifact sign ARTIFACT` signs those that you need for longer.\n\nExamples:\n  runi artifact keys rotate release\n  runi artifact keys rotate release --days 30"
+    after_help = "Artifacts signed with the old key keep running until it expires. Re-sign them with `runi artifact sign ARTIFACT` to use them for longer.\n\nExamples:\n  runi artifact keys rotate release\n  runi artifact keys rotate release --days 30"
 )]
 pub(crate) struct KeysRotateArgs {
     /// Name of the key
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// How long signatures of the old key still count
+    /// Grace period for the old key
     #[arg(long, value_name = "DAYS", default_value_t = 90)]
     pub days: u16,
 }

@@ -10,19 +10,19 @@ use runi_sbom::PublicKey;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`runi artifact keys list` prints public keys. A workflow on GitHub has an identity instead of a key; `*` stands for any branch or tag.\n\nExamples:\n  runi artifact keys trust alice alice.pem\n  runi artifact keys trust ci https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main"
+    after_help = "`runi artifact keys list` prints public keys. A GitHub Actions workflow is trusted by its identity instead; `*` matches any branch or tag.\n\nExamples:\n  runi artifact keys trust alice alice.pem\n  runi artifact keys trust ci https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main"
 )]
 pub(crate) struct KeysTrustArgs {
     /// Name of the key in this workspace
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// The public key in Base64, a file with it (PEM, as `openssl pkey -pubout` writes it), or an identity
+    /// A Base64 public key, a PEM file (from `openssl pkey -pubout`), or an identity
     #[arg(value_name = "PUBLIC_KEY")]
     pub public: String,
-    /// Who has confirmed an identity
+    /// OIDC issuer of the identity
     #[arg(long, value_name = "URL", default_value = Identity::GITHUB)]
     pub issuer: String,
-    /// What it may sign: artifacts, packages or outputs, with commas between them (default: all)
+    /// Comma-separated key usages: artifacts, packages, outputs (default: all)
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     pub signs: Vec<Purpose>,
 }

@@ -19,60 +19,60 @@ use token::{RevokeArgs, TokenArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuthCommand {
-    /// Tell whether you may do something with a herd, and why
+    /// Check whether you may perform an action in a herd
     CanI(CanIArgs),
-    /// Create an account for a person or a program, or a new token for an existing one
+    /// Create a user or service account, or issue a new token for one
     Add(AddArgs),
     /// List the accounts
     #[command(after_help = "Examples:\n  runi cluster auth list")]
     List(FormatArgs),
-    /// Remove an account, with its tokens and its key
+    /// Remove an account, including its tokens and signing key
     Remove(RemoveArgs),
-    /// Create a short-lived token for a script, which can do less than you
+    /// Create a short-lived, scoped token
     Token(TokenArgs),
-    /// List your valid tokens, or as an administrator all of them
+    /// List your active tokens (administrators see all)
     #[command(after_help = "Examples:\n  runi cluster auth tokens")]
     Tokens(FormatArgs),
-    /// End a token, and those that were created with it
+    /// Revoke a token and all tokens derived from it
     Revoke(RevokeArgs),
-    /// Let people or programs log in with an identity provider
+    /// Trust an OIDC identity provider
     Trust(TrustArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The provider must support OpenID Connect. Register a public client there, with `http://127.0.0.1` as redirect address. The roles of herds can name the accounts and the groups that it confirms.\n\nFor GitHub Actions, `--require` says which jobs may log in.\n\nExamples:\n  runi cluster auth trust https://login.example.com --client-id runi\n  runi cluster auth trust https://token.actions.githubusercontent.com --require repository=acme/pipelines\n  runi cluster auth trust https://login.example.com --undo"
+    after_help = "Register a public OpenID Connect client with the redirect URI `http://127.0.0.1`. Herd roles can then refer to the provider's accounts and groups.\n\nFor GitHub Actions, `--require` restricts which jobs may log in.\n\nExamples:\n  runi cluster auth trust https://login.example.com --client-id runi\n  runi cluster auth trust https://token.actions.githubusercontent.com --require repository=acme/pipelines\n  runi cluster auth trust https://login.example.com --undo"
 )]
 pub(crate) struct TrustArgs {
-    /// Address of the provider
+    /// Issuer URL of the provider
     #[arg(value_name = "URL")]
     pub issuer: String,
-    /// Client ID of the cluster at the provider. GitHub Actions needs none
+    /// OAuth client ID (not needed for GitHub Actions)
     #[arg(long, value_name = "ID")]
     pub client_id: Option<String>,
-    /// Secret of the client, if the provider insists on one. Everybody who can reach the cluster can read it
+    /// OAuth client secret, if required; visible to anyone who can reach the cluster
     #[arg(long, value_name = "SECRET")]
     pub client_secret: Option<String>,
-    /// Claim that becomes the name of the account (default: email, or repository for GitHub Actions)
+    /// Claim to use as the account name (default: email, or repository for GitHub Actions)
     #[arg(long, value_name = "CLAIM")]
     pub name_claim: Option<String>,
-    /// Claim with the groups
+    /// Claim that lists the groups
     #[arg(long, value_name = "CLAIM", default_value = "groups")]
     pub groups_claim: String,
-    /// Group that everybody from this provider gets (repeatable)
+    /// Group to assign to all of this provider's accounts (repeatable)
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,
-    /// Value that a claim must have; `*` at the end stands for any text (repeatable)
+    /// Required claim value; a trailing `*` is a wildcard (repeatable)
     #[arg(long, value_name = "CLAIM=VALUE", value_parser = label)]
     pub require: Vec<(String, String)>,
-    /// Stop trusting the provider, and remove the accounts that it has confirmed
+    /// Stop trusting the provider and remove its accounts
     #[arg(long, conflicts_with_all = ["client_id", "client_secret", "name_claim", "groups_claim", "groups", "require"])]
     pub undo: bool,
 }
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The roles of a herd are in its file, under `[roles]`. The exit code is 1 if you may not do it.\n\nExamples:\n  runi cluster auth can-i run finance\n  runi cluster auth can-i read:audit finance"
+    after_help = "RBAC roles are defined under `[roles]` in the herd's file. Exits with 1 if the action is denied.\n\nExamples:\n  runi cluster auth can-i run finance\n  runi cluster auth can-i read:audit finance"
 )]
 pub(crate) struct CanIArgs {
     /// read, run, approve or secrets, or a verb with a kind, such as read:logs
@@ -84,18 +84,18 @@ pub(crate) struct CanIArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Give the file to the owner of the account. With `RUNI_CLUSTER=FILE`, every command uses it. It also has a key to sign artifacts.\n\nExamples:\n  runi cluster auth add ada --out ada.json\n  runi cluster auth add ci --group deployers --days 30 --out ci.json"
+    after_help = "Give the file to the account's owner, who selects it with `RUNI_CLUSTER=FILE`. It also contains an artifact signing key.\n\nExamples:\n  runi cluster auth add ada --out ada.json\n  runi cluster auth add ci --group deployers --days 30 --out ci.json"
 )]
 pub(crate) struct AddArgs {
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Group that the roles of herds can name (repeatable)
+    /// Add the account to a group (repeatable)
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,
-    /// Allow everything, also to create accounts
+    /// Grant administrator rights
     #[arg(long)]
     pub admin: bool,
-    /// How long the token is valid
+    /// Token lifetime
     #[arg(long, value_name = "DAYS", default_value = "90", value_parser = clap::value_parser!(u32).range(1..=3650))]
     pub days: u32,
     /// File for the credentials
@@ -105,12 +105,12 @@ pub(crate) struct AddArgs {
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "If an identity provider confirms the owner of the account, it stays blocked until you use `--forget`.\n\nExamples:\n  runi cluster auth remove ada"
+    after_help = "An account from an identity provider stays blocked until you pass `--forget`.\n\nExamples:\n  runi cluster auth remove ada"
 )]
 pub(crate) struct RemoveArgs {
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Let its owner log in again
+    /// Allow the account's owner to log in again
     #[arg(long)]
     pub forget: bool,
 }

@@ -14,16 +14,16 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The token never does more than your account can at the time of a call, and nothing that only administrators can. It ends with your own token at the latest, which is an hour after `runi login`.\n\nExamples:\n  runi cluster auth token\n  runi cluster auth token --herd finance --can run --for 30m --out script.json"
+    after_help = "The token never exceeds your account's current permissions and has no administrator rights. It expires no later than your own token, which lasts one hour after `runi login`.\n\nExamples:\n  runi cluster auth token\n  runi cluster auth token --herd finance --can run --for 30m --out script.json"
 )]
 pub(crate) struct TokenArgs {
-    /// Herd in which it counts (repeatable; default: all)
+    /// Restrict the token to a herd (repeatable; default: all)
     #[arg(long = "herd", value_name = "HERD")]
     pub herds: Vec<String>,
-    /// All that it can do, such as run or read:logs (repeatable)
+    /// Action to permit, such as run or read:logs (repeatable)
     #[arg(long, value_name = "ACTION", default_value = "read")]
     pub can: Vec<String>,
-    /// How long it is valid, up to a day
+    /// Token lifetime, up to one day
     #[arg(long = "for", value_name = "DURATION", default_value = "15m", value_parser = seconds)]
     pub seconds: u32,
     /// Write credentials for `RUNI_CLUSTER` to this file, and do not print the token
@@ -36,7 +36,7 @@ pub(crate) struct TokenArgs {
     after_help = "Examples:\n  runi cluster auth revoke 6f1c0e52-8a3d-4b7e-9c21-5d0a7e4b9f13"
 )]
 pub(crate) struct RevokeArgs {
-    /// As `runi cluster auth tokens` shows it
+    /// Token ID, as listed by `runi cluster auth tokens`
     #[arg(value_name = "ID")]
     pub id: String,
 }

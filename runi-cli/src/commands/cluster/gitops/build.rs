@@ -26,7 +26,7 @@ const BUILDER: &str = "urn:runi:builder:gitops";
 #[derive(Debug, Args)]
 pub(crate) struct BuildArgs {
     pub commit: String,
-    /// For the provenance
+    /// Repository URL to record in the provenance
     #[arg(long)]
     pub url: String,
     /// Directory of the workspace in the commit

@@ -20,9 +20,9 @@ use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GitopsCommand {
-    /// Let the cluster apply each new commit of a branch
+    /// Track a Git branch and deploy each new commit
     Add(AddArgs),
-    /// Show how far the cluster has followed its branches
+    /// Show the sync status of tracked branches
     #[command(
         after_help = "Examples:\n  runi cluster gitops list\n  runi cluster gitops list --format json"
     )]
@@ -31,9 +31,9 @@ pub(crate) enum GitopsCommand {
         #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
         format: DataFormat,
     },
-    /// Look at a branch now, and wait for the result
+    /// Sync a branch now and wait for the result
     Sync(SyncArgs),
-    /// Stop following a branch; what was applied goes on
+    /// Stop tracking a branch, leaving its deployment running
     #[command(after_help = "Examples:\n  runi cluster gitops remove --env prod")]
     Remove(WorkspaceArgs),
     #[command(hide = true)]
@@ -42,7 +42,7 @@ pub(crate) enum GitopsCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct WorkspaceArgs {
-    /// Workspace (default: that of the current directory)
+    /// Workspace name (default: the current workspace)
     #[arg(long, value_name = "NAME")]
     pub workspace: Option<String>,
 }
@@ -52,22 +52,22 @@ pub(crate) struct WorkspaceArgs {
     after_help = "The cluster builds and tests each commit in isolation. A commit that fails changes nothing.\n\nExamples:\n  runi cluster gitops add https://github.com/acme/orders.git\n  runi cluster gitops add https://github.com/acme/all.git --branch release --subdirectory orders --env prod\n  runi cluster gitops add https://github.com/acme/orders.git --as deployer --secret finance/git"
 )]
 pub(crate) struct AddArgs {
-    /// HTTPS address of the repository
+    /// HTTPS URL of the repository
     #[arg(value_name = "URL")]
     pub url: String,
-    /// Branch to follow
+    /// Branch to track
     #[arg(long, value_name = "NAME", default_value = "main")]
     pub branch: String,
     /// Directory of the workspace in the repository
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub subdirectory: String,
-    /// Secret of the cluster with a token, or with USER:PASSWORD
+    /// Cluster secret that holds a token or USER:PASSWORD
     #[arg(long, value_name = "HERD/NAME")]
     pub secret: Option<String>,
-    /// Account whose permissions the commits get (default: yours)
+    /// Account to deploy as (default: yours)
     #[arg(long = "as", value_name = "ACCOUNT")]
     pub account: Option<String>,
-    /// How often the cluster looks at the branch
+    /// Polling interval
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = seconds)]
     pub every: u32,
     #[command(flatten)]
@@ -79,10 +79,10 @@ pub(crate) struct AddArgs {
     after_help = "The exit code is 0 if the newest commit is applied, 1 if it is not, and 4 if the cluster cannot read the branch.\n\nExamples:\n  runi cluster gitops sync\n  runi cluster gitops sync --env prod --remove 3f2a91c0ffee"
 )]
 pub(crate) struct SyncArgs {
-    /// Apply this commit although somebody has rewritten the branch
+    /// Apply this commit even though the branch was force-pushed
     #[arg(long, value_name = "COMMIT")]
     pub force: Option<String>,
-    /// Let this commit remove scenarios and herds
+    /// Allow this commit to remove scenarios and herds
     #[arg(long, value_name = "COMMIT")]
     pub remove: Option<String>,
     #[command(flatten)]
