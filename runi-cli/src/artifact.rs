@@ -36,12 +36,6 @@ impl From<ContentsError> for CommandError {
 /// The artifact of the workspace, built if anything has changed. If the workspace has errors, prints them and fails.
 pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, CommandError> {
     let start = Instant::now();
-    if !global.variables.is_empty() {
-        return Err(
-            CommandError::usage("an artifact gets other values of variables when it runs")
-                .hint("use `runi run --artifact … --var …`"),
-        );
-    }
     let root = workspace::root(global)?;
     let tree: Arc<dyn FileTree> = Arc::new(WorkingCopy::new(&root));
     // Finding the repository takes only one core. Another one creates the engine meanwhile.

@@ -98,6 +98,12 @@ impl CommandError {
         Self::new(Exit::Usage, message)
     }
 
+    /// A flag that the input makes irrelevant. Cases that are evident from the command line alone belong in `cli::applicability`.
+    pub(crate) fn ignored_flag(flag: &str, applies_to: &str) -> Self {
+        Self::usage(format!("`{flag}` only applies to {applies_to}"))
+            .hint(format!("remove `{flag}`"))
+    }
+
     pub(crate) fn environment(message: impl Into<String>) -> Self {
         Self::new(Exit::Environment, message)
     }

@@ -139,8 +139,8 @@ fn plan(
     tests: &[TestResult],
     global: &Global,
     shell: &Shell,
-) -> Result<Plan, String> {
-    let has_problems = || "the workspace has errors, or a test fails".to_owned();
+) -> Result<Plan, CommandError> {
+    let has_problems = || CommandError::problems("the workspace has errors, or a test fails");
     if report.has_errors() || tests.iter().any(|test| !test.is_ok()) {
         return Err(has_problems());
     }
@@ -151,7 +151,7 @@ fn plan(
         if error.is_reported {
             has_problems()
         } else {
-            error.message
+            error
         }
     })
 }

@@ -61,18 +61,6 @@ pub(super) fn exec(
     global: &Global,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    if args.dialect.is_some() && args.emit != Emit::Sql {
-        return Err(CommandError::usage("`--dialect` only applies to SQL").hint("add `--emit sql`"));
-    }
-    if args.out.is_some() && args.emit != Emit::Rust {
-        return Err(CommandError::usage("`--out` only applies to Rust").hint("add `--emit rust`"));
-    }
-    if args.interval.is_some() && !matches!(args.emit, Emit::Sql | Emit::Rust) {
-        return Err(
-            CommandError::usage("`--interval` only applies to SQL and Rust")
-                .hint("remove `--interval`"),
-        );
-    }
     let (_, pipelines) =
         workspace::select_pipelines(global, &args.scenarios, args.emit == Emit::Json, shell)?;
     let graphs = || pipelines.iter().map(Graph::new).collect::<Vec<_>>();
@@ -87,7 +75,7 @@ pub(super) fn exec(
         Emit::Dot => shell.print(&dot::render(&graphs())),
         Emit::Mermaid => shell.print(&mermaid::render(&graphs())),
         Emit::Json => shell.print_json(&pipelines)?,
-        Emit::Sql | Emit::Rust => return translate(pipelines, args, shell),
+        Emit::Sql | Emit::Rust => return translate(pipelines, args, global, shell),
     }
     Ok(Exit::Ok)
 }
@@ -95,6 +83,7 @@ pub(super) fn exec(
 fn translate(
     mut pipelines: Vec<Pipeline>,
     args: &CompileArgs,
+    global: &Global,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     if args.interval.is_some() && pipelines.iter().all(|pipeline| pipeline.interval.is_none()) {
@@ -125,7 +114,7 @@ fn translate(
     }
     let (kind, gaps) = if let Some(directory) = &args.out {
         let emitted = runi_emit::rust(&pipelines);
-        emitted_crate::write(directory, &emitted.files)?;
+        emitted_crate::write(&global.directory().join(directory), &emitted.files)?;
         shell.status(
             Tone::Good,
             "Wrote",

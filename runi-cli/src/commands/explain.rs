@@ -23,8 +23,8 @@ pub(crate) struct ExplainArgs {
 
 pub(super) fn exec(args: &ExplainArgs, shell: &Shell) -> Result<Exit, CommandError> {
     match args.code.as_deref() {
-        Some(code) if !args.list => shell.print(page(code)?),
-        _ => shell.print(&list()),
+        Some(code) => shell.print(page(code)?),
+        None => shell.print(&list()),
     }
     Ok(Exit::Ok)
 }

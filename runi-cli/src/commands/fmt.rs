@@ -30,6 +30,11 @@ pub(crate) struct FmtArgs {
 /// Formats files in place, or stdin to stdout.
 pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     if args.paths.iter().any(|path| path == Path::new("-")) {
+        if args.paths.len() > 1 {
+            return Err(CommandError::usage(
+                "`-` cannot be combined with other paths",
+            ));
+        }
         return format_stdin(args, shell);
     }
     let paths = if args.paths.is_empty() {

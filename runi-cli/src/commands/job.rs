@@ -84,10 +84,6 @@ pub(super) fn start(
     global: &Global,
     shell: &Shell,
 ) -> Result<JobOutput, CommandError> {
-    if !global.variables.is_empty() {
-        return Err(CommandError::usage("`--var` does not apply to a cluster")
-            .hint("`runi cluster config set` gives a variable another value there"));
-    }
     let (workspace, environment) = target(args.workspace.as_ref(), global)?;
     let cluster = Cluster::connect()?;
     let request = once(StartJobRequest {

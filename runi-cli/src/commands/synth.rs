@@ -1,6 +1,7 @@
 //! `runi synth`: writes synthetic rows for a contract.
 
 use super::contract;
+use crate::cli::values::ArgValueError;
 use crate::cli::{DiagnosticFormat, Global};
 use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
@@ -52,29 +53,24 @@ pub(crate) struct SynthArgs {
     pub like: Vec<String>,
 }
 
-fn locale(text: &str) -> Result<&'static Locale, String> {
+fn locale(text: &str) -> Result<&'static Locale, ArgValueError> {
     let found = LOCALES
         .iter()
         .find(|locale| locale.name.eq_ignore_ascii_case(&text.replace('_', "-")));
     found.ok_or_else(|| {
-        format!(
-            "expected one of {}",
-            LOCALES
-                .iter()
-                .map(|locale| locale.name)
-                .collect::<Vec<_>>()
-                .join(", ")
-        )
+        ArgValueError::UnknownChoice(LOCALES.iter().map(|locale| locale.name).collect())
     })
 }
 
-fn rows_of(text: &str) -> Result<(String, u64), String> {
+fn rows_of(text: &str) -> Result<(String, u64), ArgValueError> {
     let parsed = text
         .split_once('=')
         .and_then(|(name, rows)| Some((name.to_owned(), rows.parse().ok()?)));
     parsed
         .filter(|(_, rows)| (1..=MAX_ROWS).contains(rows))
-        .ok_or_else(|| "expected a contract and its rows, such as `Customer=500`".to_owned())
+        .ok_or(ArgValueError::Expected(
+            "a contract and its rows, such as `Customer=500`",
+        ))
 }
 
 pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {

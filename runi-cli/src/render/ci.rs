@@ -140,7 +140,7 @@ pub(crate) fn comment(diff_comment: &str, summary: &str) -> String {
 }
 
 /// One line about the plan of the cluster, or why there is none.
-pub(crate) fn plan_summary(plan: &Result<Plan, String>) -> String {
+pub(crate) fn plan_summary(plan: &Result<Plan, CommandError>) -> String {
     match plan {
         Ok(plan) => format!(
             "plan: {} in {}, {} unchanged",
@@ -148,9 +148,9 @@ pub(crate) fn plan_summary(plan: &Result<Plan, String>) -> String {
             plan.environment,
             plan.unchanged
         ),
-        Err(reason) => format!(
+        Err(error) => format!(
             "plan: none, because {:.500}",
-            reason.replace(char::is_control, " ")
+            error.message.replace(char::is_control, " ")
         ),
     }
 }

@@ -24,7 +24,6 @@ pub(crate) fn page(title: &str, body: &str) -> String {
     )
 }
 
-
 /// Escapes text for elements and quoted attributes.
 pub(crate) fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());

@@ -112,7 +112,7 @@ fn sql_and_its_dialect_need_each_other() {
     space
         .runi(&["compile", "--dialect", "duckdb"])
         .exits(2)
-        .stderr_has(&["add `--emit sql`"]);
+        .stderr_has(&["unless `--emit` is `sql`"]);
 }
 
 #[test]

@@ -80,7 +80,7 @@ pub fn cluster_examples() -> Vec<String> {
 
 #[test]
 fn the_reference_of_commands_is_current() {
-    let mut page = "# Commands\n\nThis is what `runi COMMAND -h` prints. All commands also have the options of the first one.\n".to_owned();
+    let mut page = "# Commands\n\nThis is what `runi COMMAND -h` prints. The options of `runi` itself are global. A flag that a command would ignore, such as `--env` for `runi build`, is a usage error.\n".to_owned();
     for (name, help) in helps() {
         let blocks: Vec<&str> = help
             .split("\n\n")

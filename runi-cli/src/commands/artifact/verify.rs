@@ -40,6 +40,9 @@ pub(super) fn exec(
     if file.is_file() && file.extension().is_none_or(|extension| extension != "tar") {
         return verify_file(&file, args, global, shell);
     }
+    if args.bundle.is_some() {
+        return Err(CommandError::ignored_flag("--bundle", "output files"));
+    }
     let reference: Reference = args
         .artifact
         .parse()

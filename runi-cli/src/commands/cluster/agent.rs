@@ -1,6 +1,7 @@
 //! `runi cluster agent`: runs scenarios of a cluster on this machine.
 
 use crate::cli::Global;
+use crate::cli::values::key_value;
 use crate::commands::run::interrupt_flag;
 use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
@@ -40,7 +41,7 @@ pub(crate) struct MachineArgs {
     #[arg(long, value_name = "[HERD=]DIR")]
     pub data: Vec<DataDirectory>,
     /// Node label, which herds select with `[isolation] nodes`
-    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
     pub labels: Vec<(String, String)>,
     /// Keep runs away, unless their herd has this word in `[isolation] tolerates`
     #[arg(long = "taint", value_name = "WORD", value_parser = NonEmptyStringValueParser::new())]
@@ -99,13 +100,6 @@ fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
         }
     }
     Ok(())
-}
-
-pub(crate) fn label(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or("expected NAME=VALUE, such as `zone=eu`")?;
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 impl StateArgs {

@@ -1,5 +1,6 @@
 //! `runi cluster catalog`: lists, describes and annotates the datasets that the scenarios of the cluster write.
 
+use crate::cli::values::key_value;
 use crate::cli::{DataFormat, Global};
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
@@ -25,7 +26,7 @@ pub(crate) struct CatalogArgs {
     #[arg(long, value_name = "HERD")]
     pub herd: Option<String>,
     /// Set an annotation on the dataset; an empty value removes it
-    #[arg(long, value_name = "NAME=TEXT", value_parser = annotation, requires = "dataset")]
+    #[arg(long, value_name = "NAME=TEXT", value_parser = key_value, requires = "dataset")]
     pub annotate: Option<(String, String)>,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
@@ -166,12 +167,6 @@ fn describe(
         DataFormat::Human => shell.print(&render::cluster::dataset(&details, &runs)),
     }
     Ok(Exit::Ok)
-}
-
-fn annotation(text: &str) -> Result<(String, String), &'static str> {
-    text.split_once('=')
-        .map(|(name, text)| (name.to_owned(), text.to_owned()))
-        .ok_or("write `NAME=TEXT`, or `NAME=` to remove it")
 }
 
 fn annotate(

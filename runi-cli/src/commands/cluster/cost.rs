@@ -13,7 +13,6 @@ use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
 #[command(
-    args_conflicts_with_subcommands = true,
     after_help = "Dates are in UTC. Memory is charged by reservation, and failed attempts are included.\n\nExamples:\n  runi cluster cost\n  runi cluster cost --herd finance --by dataset\n  runi cluster cost --from 2026-01-01 --until 2026-01-31 --format focus"
 )]
 pub(crate) struct CostArgs {

@@ -1,6 +1,7 @@
 //! `runi contract export`: converts contracts to another format.
 
 use super::{parse_format, select};
+use crate::cli::values::ArgValueError;
 use crate::cli::{DataFormat, Global};
 use crate::error::{CommandError, Exit};
 use crate::files;
@@ -110,6 +111,6 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-fn export_format(text: &str) -> Result<Format, String> {
+fn export_format(text: &str) -> Result<Format, ArgValueError> {
     parse_format(text, Format::ALL, Format::name)
 }

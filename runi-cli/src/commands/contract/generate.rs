@@ -3,6 +3,7 @@
 mod earlier;
 
 use super::parse_format;
+use crate::cli::values::ArgValueError;
 use crate::cli::{DataFormat, Global};
 use crate::database_tables;
 use crate::error::{CommandError, Exit};
@@ -334,6 +335,10 @@ fn import_source(
                 .hint(format!("set it with `--from`: {}", names.join(", "))),
         );
     };
+    // With several sources, a flag may be meant for one of the others.
+    if args.sources.len() == 1 {
+        check_format_flags(args, format)?;
+    }
     let input = Input {
         name,
         bytes: if format.is_sample() { &[] } else { &bytes },
@@ -567,6 +572,23 @@ fn generate_error(error: GenerateError, path: &str) -> CommandError {
     error.hint(hint)
 }
 
-fn import_format(text: &str) -> Result<Format, String> {
+fn import_format(text: &str) -> Result<Format, ArgValueError> {
     parse_format(text, Format::ALL, Format::name)
+}
+
+/// Rejects flags that the importer for `format` would ignore.
+fn check_format_flags(args: &ContractGenArgs, format: Format) -> Result<(), CommandError> {
+    if args.dialect.is_some() && format != Format::Sql {
+        return Err(CommandError::ignored_flag("--dialect", "SQL"));
+    }
+    if args.sheet.is_some() && format != Format::Spreadsheet {
+        return Err(CommandError::ignored_flag("--sheet", "spreadsheets"));
+    }
+    if args.rows.is_some() && !format.is_sample() {
+        return Err(CommandError::ignored_flag("--rows", "data files"));
+    }
+    if args.values && !format.is_sample() {
+        return Err(CommandError::ignored_flag("--values", "data files"));
+    }
+    Ok(())
 }

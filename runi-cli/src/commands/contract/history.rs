@@ -76,9 +76,9 @@ pub(super) fn versions(
             "no contract `{name}` in {}",
             from.unwrap_or("the history of HEAD")
         );
-        return Err(
-            CommandError::usage(message).hint("`runi contract hash` lists all contracts; one that was never committed has no history")
-        );
+        return Err(CommandError::usage(message).hint(
+            "`runi contract hash` lists all contracts; one that was never committed has no history",
+        ));
     }
     Ok(versions)
 }

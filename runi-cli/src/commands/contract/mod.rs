@@ -9,6 +9,7 @@ mod rollback;
 mod validate;
 
 use crate::cli::Global;
+use crate::cli::values::ArgValueError;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use crate::workspace::require_readable;
@@ -50,15 +51,6 @@ impl ContractCommand {
     }
 }
 
-/// All contracts.
-fn all_contracts(
-    workspace: &Workspace,
-    report: &Report,
-) -> Result<Vec<ContractEntry>, CommandError> {
-    require_readable(report, ".contract")?;
-    Ok(workspace.contracts())
-}
-
 /// The contract with this name, or all contracts.
 pub(super) fn select(
     workspace: &Workspace,
@@ -74,7 +66,8 @@ pub(super) fn select(
     if let Some(entry) = name.and_then(found) {
         return Ok(vec![entry]);
     }
-    let all = all_contracts(workspace, report)?;
+    require_readable(report, ".contract")?;
+    let all = workspace.contracts();
     let Some(name) = name else { return Ok(all) };
     let names: Vec<&str> = all
         .iter()
@@ -96,13 +89,13 @@ fn parse_format<F: Copy>(
     text: &str,
     formats: &[F],
     name: fn(F) -> &'static str,
-) -> Result<F, String> {
+) -> Result<F, ArgValueError> {
     if let Some(format) = formats.iter().find(|format| name(**format) == text) {
         return Ok(*format);
     }
     let names: Vec<&str> = formats.iter().map(|format| name(*format)).collect();
     Err(match nearest(text, names.iter().copied()) {
-        Some(near) => format!("did you mean `{near}`?"),
-        None => format!("expected one of {}", names.join(", ")),
+        Some(near) => ArgValueError::Misspelled(near.to_owned()),
+        None => ArgValueError::UnknownChoice(names),
     })
 }

@@ -117,9 +117,10 @@ pub(super) fn exec(
             None => workspace::data_location(global, data, args.file_key.as_ref())?,
         },
     };
-    if let Format::Csv(csv) = &mut location.format
-        && !args.null.is_empty()
-    {
+    if !args.null.is_empty() {
+        let Format::Csv(csv) = &mut location.format else {
+            return Err(CommandError::ignored_flag("--null", "CSV files"));
+        };
         csv.nulls.clone_from(&args.null);
     }
     let pipeline = validation(entry, location, data, &workspace.environment().name);

@@ -103,6 +103,12 @@ impl Origin {
                 chosen.insert(interval.to_string());
             }
         }
+        if chosen.is_empty() && self.args.start.is_some() {
+            return Err(CommandError::ignored_flag(
+                "--start",
+                "scenarios with an `@interval`",
+            ));
+        }
         for interval in chosen.iter().filter(|_| self.args.start.is_none()) {
             shell.note(&format!(
                 "the interval is {interval}; `--start` chooses another one"

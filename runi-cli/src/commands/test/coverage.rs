@@ -1,6 +1,7 @@
 //! `runi test --coverage`: prints what the tests do not reach, and writes the reports.
 
 use super::formats::{TestFormat, code_block};
+use crate::cli::values::ArgValueError;
 use crate::commands::ci::{report_directory, write};
 use crate::comparison;
 use crate::error::{CommandError, Exit};
@@ -35,14 +36,14 @@ pub(crate) struct Minimum {
     percent: f64,
 }
 
-fn minimum(text: &str) -> Result<Minimum, String> {
+fn minimum(text: &str) -> Result<Minimum, ArgValueError> {
     let (kind, percent) = match text.split_once('=') {
         None => (None, text),
         Some((name, percent)) => {
             let kind = Kind::ALL.into_iter().find(|kind| kind.as_str() == name);
             (
                 Some(kind.ok_or_else(|| {
-                    format!("the kinds are {}", Kind::ALL.map(Kind::as_str).join(", "))
+                    ArgValueError::UnknownChoice(Kind::ALL.map(Kind::as_str).to_vec())
                 })?),
                 percent,
             )
@@ -55,7 +56,7 @@ fn minimum(text: &str) -> Result<Minimum, String> {
         .filter(|percent| (0.0..=100.0).contains(percent));
     Ok(Minimum {
         kind,
-        percent: percent.ok_or("write a number from 0 to 100")?,
+        percent: percent.ok_or(ArgValueError::Expected("a number from 0 to 100"))?,
     })
 }
 

@@ -46,6 +46,8 @@ pub(super) fn exec(
             );
         }
         KeyOwner::Identity(identity)
+    } else if args.issuer != Identity::GITHUB {
+        return Err(CommandError::ignored_flag("--issuer", "identities"));
     } else {
         KeyOwner::Key {
             public: read_public(args, global)?,

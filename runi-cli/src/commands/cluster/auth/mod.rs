@@ -2,9 +2,9 @@
 
 pub(crate) mod token;
 
+use crate::cli::values::key_value;
 use crate::cli::{DataFormat, FormatArgs, Global};
 use crate::cluster::Cluster;
-use crate::commands::cluster::agent::label;
 use crate::error::{CommandError, Exit};
 use crate::render::text::table;
 use crate::shell::{Shell, Tone};
@@ -63,7 +63,7 @@ pub(crate) struct TrustArgs {
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,
     /// Required claim value; a trailing `*` is a wildcard (repeatable)
-    #[arg(long, value_name = "CLAIM=VALUE", value_parser = label)]
+    #[arg(long, value_name = "CLAIM=VALUE", value_parser = key_value)]
     pub require: Vec<(String, String)>,
     /// Stop trusting the provider and remove its accounts
     #[arg(long, conflicts_with_all = ["client_id", "client_secret", "name_claim", "groups_claim", "groups", "require"])]

@@ -1,6 +1,12 @@
 //! The options that all commands have. The arguments of each command are beside its code in `commands`.
 
+mod applicability;
+#[cfg(test)]
+mod tests;
+pub(crate) mod values;
+
 use crate::commands::{Command, HEADINGS};
+use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use runi_lang::workspace::FileTree;
 use std::ffi::OsString;
@@ -28,7 +34,7 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// As [`Parser::try_parse_from`], but the help lists the commands below headings, which clap cannot do.
+    /// Like [`Parser::try_parse_from`], but groups the commands in the help under headings and rejects flags that would have no effect.
     pub(crate) fn read(mut arguments: Vec<OsString>) -> Result<Self, clap::Error> {
         // Clap's own `help` would be in each list of commands.
         if arguments.get(1).is_some_and(|first| first == "help") {
@@ -58,19 +64,16 @@ impl Cli {
                 below.get_about().unwrap_or_default()
             );
         }
-        let command = command.help_template(format!(
+        let mut command = command.help_template(format!(
             "{help}\n{header}Options:{header:#}\n{{options}}{{after-help}}"
         ));
-        Self::from_arg_matches(&command.try_get_matches_from(arguments)?)
-    }
-}
 
-/// Splits `NAME=VALUE`.
-fn variable(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or("expected NAME=VALUE, such as `day=2026-01-05`")?;
-    Ok((name.to_owned(), value.to_owned()))
+        let matches = command.try_get_matches_from_mut(&arguments)?;
+        applicability::check(&command, &matches, &arguments).map_err(|error| {
+            clap::Error::raw(ErrorKind::ArgumentConflict, format!("{error}\n")).with_cmd(&command)
+        })?;
+        Self::from_arg_matches(&matches)
+    }
 }
 
 #[derive(Debug, Clone, Args)]
@@ -83,7 +86,7 @@ pub(crate) struct Global {
     #[arg(long, value_name = "NAME", global = true, env = "RUNI_ENV")]
     pub env: Option<String>,
     /// Override a variable from Runi.toml (repeatable)
-    #[arg(long = "var", value_name = "NAME=VALUE", global = true, value_parser = variable)]
+    #[arg(long = "var", value_name = "NAME=VALUE", global = true, value_parser = values::key_value)]
     pub variables: Vec<(String, String)>,
     /// When to use color (respects NO_COLOR)
     #[arg(long, value_enum, default_value_t = ColorChoice::Auto, value_name = "WHEN", global = true)]
@@ -140,14 +143,4 @@ pub(crate) struct FormatArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory;
-
-    #[test]
-    fn the_clap_definitions_are_valid() {
-        super::Cli::command().debug_assert();
-    }
 }
