@@ -328,14 +328,10 @@ pub(crate) fn in_directory(reference: &Reference, global: &Global) -> Reference 
 /// Prints the failed checks as an error.
 pub(crate) fn refuse(verification: &Verification, shell: &Shell) -> Exit {
     let is_unsigned = verification.failed().any(|check| check.name == "signature");
-    let reasons: Vec<String> = verification
-        .failed()
-        .map(|check| format!("\n  {}: {}", check.name, check.detail))
-        .collect();
     let error = CommandError::problems(format!(
         "`{}` is not verified:{}",
         verification.name,
-        reasons.concat()
+        failed_checks(verification)
     ));
     let error = if is_unsigned {
         error.hint("`runi artifact sign` tests and signs it")
@@ -417,4 +413,12 @@ pub(crate) fn remember_run(artifact: &Artifact, root: &Path) -> Result<(), Comma
         ),
         _ => Ok(()),
     }
+}
+
+/// Lists each failed check on a new, indented line.
+pub(crate) fn failed_checks(verification: &Verification) -> String {
+    verification
+        .failed()
+        .map(|check| format!("\n  {}: {}", check.name, check.detail))
+        .collect()
 }

@@ -10,6 +10,7 @@ use crate::workspace;
 use clap::{ArgGroup, Args};
 use runi_diff::edit::with_package;
 use runi_lang::workspace::manifest::{self, FILE, PACKAGES, PackageSource, is_package_name};
+use runi_package::{Fetcher, UpdateMode};
 
 #[derive(Debug, Args)]
 #[command(
@@ -80,7 +81,13 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
         })?,
         (None, artifact) => PackageSource::Artifact(artifact.clone().unwrap_or_default()),
     };
-    let fetched = packages::get(&args.name, &source, None, &root, global, shell)?;
+    let fetcher = Fetcher {
+        root: &root,
+        trust: packages::trust(&source, global)?,
+        offline: false,
+    };
+    let fetched = fetcher.fetch(&args.name, &source, UpdateMode::Latest)?;
+    packages::print_warnings(&fetched, &source, shell);
     fetched.check_directory(&root, None)?;
     let first = [("git", &args.git), ("artifact", &args.artifact)];
     let settings: Vec<(&str, &str)> = first
@@ -91,7 +98,7 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
     files::change_manifest(
         &root,
         |text| with_package(text, &args.name, &settings),
-        || fetched.install(&root),
+        || Ok(fetched.install(&root)?),
     )?;
     let count = plural(fetched.files() as u64, "file");
     shell.status(

@@ -8,9 +8,9 @@ use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
 use runi_lang::workspace::lock::LockedPackage;
-use runi_lang::workspace::manifest::PackageSource;
 use runi_lang::workspace::{WorkingCopy, Workspace};
 use runi_model::diagnostics::nearest;
+use runi_package::{Fetcher, PackageError, UpdateMode};
 use std::sync::Arc;
 
 #[derive(Debug, Args)]
@@ -49,102 +49,57 @@ pub(super) fn exec(
             format!("add it with `runi add {unknown} --git URL`"),
         ));
     }
-    let lock = packages::read_lock(&root)?;
+
+    let mode = if args.locked {
+        UpdateMode::Locked
+    } else {
+        UpdateMode::Latest
+    };
     let mut exit = Exit::Ok;
-    for (name, source) in manifest
-        .packages
-        .iter()
-        .filter(|(name, _)| args.names.is_empty() || args.names.contains(name))
-    {
-        let locked = lock.packages.iter().find(|locked| locked.name == *name);
-        if args.offline && is_remote(source) {
-            return Err(
-                CommandError::usage(format!("the package `{name}` is on another machine"))
-                    .hint("run this without `--offline`"),
-            );
-        }
-        if args.locked && locked.is_none_or(|locked| locked.source != source.to_string()) {
-            shell.status(
-                Tone::Bad,
-                "Refused",
-                &format!("`{name}`: it is not in `Runi.lock`; run `runi update {name}`"),
-            );
-            exit = Exit::Differences;
+    for (name, source) in &manifest.packages {
+        if !args.names.is_empty() && !args.names.contains(name) {
             continue;
         }
-        let revision = locked
-            .filter(|_| args.locked)
-            .map(|locked| locked.revision.as_str());
-        let fetched = packages::get(name, source, revision, &root, global, shell)?;
-        // Since then, somebody may have signed it, too.
-        let is_locked = |locked: &LockedPackage| {
-            *locked
-                == LockedPackage {
-                    signed: locked.signed && fetched.locked.signed,
-                    ..fetched.locked.clone()
-                }
+
+        let fetcher = Fetcher {
+            root: &root,
+            trust: packages::trust(source, global)?,
+            offline: args.offline,
         };
-        if args.locked && !locked.is_some_and(is_locked) {
-            shell.status(
-                Tone::Bad,
-                "Refused",
-                &format!("`{name}`: its revision has other contents than `Runi.lock` says"),
-            );
-            exit = Exit::Differences;
-            continue;
-        }
-        if !args.locked {
-            fetched.check_directory(&root, locked)?;
-        }
-        if let Some(locked) = locked {
-            packages::check_successor(locked, &fetched.locked, source)?;
-        }
-        files::while_locked(&root, || fetched.install(&root))?;
-        let short = |revision: &str| {
-            revision
-                .trim_start_matches("sha256:")
-                .chars()
-                .take(12)
-                .collect::<String>()
+        let fetched = match fetcher.fetch(name, source, mode) {
+            Err(error @ (PackageError::NotLocked { .. } | PackageError::LockMismatch { .. })) => {
+                shell.status(Tone::Bad, "Rejected", &error.to_string());
+                exit = Exit::Differences;
+                continue;
+            }
+            result => result?,
         };
-        match locked {
-            Some(locked) if locked.revision == fetched.locked.revision => {
-                shell.status(Tone::Good, "Unchanged", &format!("`{name}`"))
-            }
-            Some(locked) => {
-                let text = |package: &LockedPackage| {
-                    let version = package
-                        .version
-                        .as_ref()
-                        .map_or_else(String::new, |version| format!("{version} "));
-                    format!("{version}({})", short(&package.revision))
-                };
-                shell.status(
-                    Tone::Good,
-                    "Updated",
-                    &format!("`{name}` {} → {}", text(locked), text(&fetched.locked)),
-                );
-            }
-            None => shell.status(
-                Tone::Good,
-                "Fetched",
-                &format!("`{name}` {}", short(&fetched.locked.revision)),
-            ),
-        }
+        packages::print_warnings(&fetched, source, shell);
+
+        fetched.check_update(&root, source, mode)?;
+        files::while_locked(&root, || Ok(fetched.install(&root)?))?;
+        print_update(fetched.previous.as_ref(), &fetched.locked, shell);
     }
+
     Ok(exit)
 }
 
-/// Whether a source needs the network.
-fn is_remote(source: &PackageSource) -> bool {
-    match source {
-        PackageSource::Git { address, .. } => {
-            !address.starts_with("file:")
-                && address
-                    .split('/')
-                    .next()
-                    .is_some_and(|first| first.contains(':'))
-        }
-        PackageSource::Artifact(_) => false,
-    }
+fn print_update(old: Option<&LockedPackage>, new: &LockedPackage, shell: &Shell) {
+    let revision =
+        |package: &LockedPackage| format!("{:.12}", package.revision.trim_start_matches("sha256:"));
+    let release = |package: &LockedPackage| match &package.version {
+        Some(version) => format!("{version} ({})", revision(package)),
+        None => format!("({})", revision(package)),
+    };
+
+    let name = &new.name;
+    let (verb, text) = match old {
+        Some(old) if old.revision == new.revision => ("Unchanged", format!("`{name}`")),
+        Some(old) => (
+            "Updated",
+            format!("`{name}` {} → {}", release(old), release(new)),
+        ),
+        None => ("Fetched", format!("`{name}` {}", revision(new))),
+    };
+    shell.status(Tone::Good, verb, &text);
 }

@@ -24,6 +24,16 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("runi-lsp", &["runi-model", "runi-lang"]),
     (
+        "runi-package",
+        &[
+            "runi-model",
+            "runi-state",
+            "runi-lang",
+            "runi-diff",
+            "runi-sbom",
+        ],
+    ),
+    (
         "runi-repl",
         &[
             "runi-model",
@@ -80,6 +90,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "runi-test",
             "runi-lsp",
             "runi-repl",
+            "runi-package",
             "runi-sbom",
             "runi-telemetry",
             "runi-api",
