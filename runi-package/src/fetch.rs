@@ -2,10 +2,10 @@
 
 use crate::PackageError;
 use crate::install::read_lock;
-use runi_lang::workspace::MemoryTree;
 use runi_lang::workspace::lock::LockedPackage;
 use runi_lang::workspace::manifest::PackageSource;
 use runi_lang::workspace::package::Package;
+use runi_lang::workspace::{FileTree, MemoryTree};
 use runi_model::diagnostic::Diagnostic;
 use runi_sbom::{Artifact, Place, Reference, Trust, Which, verify};
 use std::path::Path;

@@ -12,11 +12,12 @@ use clap::Args;
 use runi_diff::git::CodeOwners;
 use runi_diff::judge::next_version;
 use runi_lang::workspace::manifest::Requirement;
-use runi_lang::workspace::{WorkingCopy, Workspace};
+use runi_lang::workspace::{Manifest, WorkingCopy, Workspace};
 use runi_model::diagnostics::artifacts::{ALREADY_PUBLISHED, NOT_VERIFIED, VERSION_TOO_LOW};
 use runi_model::name::slug;
 use runi_model::scalar::Version;
 use runi_sbom::{Artifact, ArtifactError, Part, Place, Reference, Trust, Which, verify};
+use std::path::Path;
 use std::sync::Arc;
 
 #[derive(Debug, Args)]
@@ -47,18 +48,7 @@ pub(super) fn exec(
     let manifest = Workspace::with_tree(Arc::new(WorkingCopy::new(&root)), None)?
         .manifest()
         .clone();
-    let (registry, base) = match (&args.to, &manifest.registry) {
-        (Some(registry), _) => (registry, global.directory()),
-        (None, Some(registry)) => (registry, root.as_path()),
-        (None, None) => {
-            return Err(CommandError::usage("`Runi.toml` does not name a registry")
-                .hint("use `--to REGISTRY`, or add `registry` under `[publish]`"));
-        }
-    };
-    let place = registry.parse::<Place>().map_err(|reason| {
-        CommandError::usage(format!("`{registry}` is not a registry: {reason}"))
-    })?;
-    let registry = place.relative_to(base);
+    let registry = resolve_registry(args, &manifest, &root, global)?;
     let target = registry.join(&slug(&manifest.name));
     let Some(version) = manifest.version else {
         return Err(CommandError::usage("the workspace has no version")
@@ -133,19 +123,7 @@ pub(super) fn exec(
         }
         shell.print_json(&result)?;
     } else if !missing.is_empty() {
-        let row = |part: &Part| {
-            vec![
-                part.kind.to_owned(),
-                part.digest.short(),
-                bytes(part.size),
-                part.name.clone(),
-            ]
-        };
-        shell.print(&table(
-            &["kind", "digest", "size", "name"],
-            &[false, false, true, false],
-            &missing.iter().map(row).collect::<Vec<_>>(),
-        ));
+        print_parts(&missing, shell);
     }
     shell.status(
         Tone::Good,
@@ -216,4 +194,41 @@ fn check_changes(
     let error = CommandError::problems(format!("a change since {before} is denied"))
         .hint("`runi diff` shows which one, and who can approve it");
     Ok(is_denied.then(|| error.explained(NOT_VERIFIED.id)))
+}
+
+fn print_parts(missing: &[Part], shell: &Shell) {
+    let row = |part: &Part| {
+        vec![
+            part.kind.to_owned(),
+            part.digest.short(),
+            bytes(part.size),
+            part.name.clone(),
+        ]
+    };
+    shell.print(&table(
+        &["kind", "digest", "size", "name"],
+        &[false, false, true, false],
+        &missing.iter().map(row).collect::<Vec<_>>(),
+    ));
+}
+
+/// The registry from `--to`, or else from `Runi.toml`.
+fn resolve_registry(
+    args: &PublishArgs,
+    manifest: &Manifest,
+    root: &Path,
+    global: &Global,
+) -> Result<Place, CommandError> {
+    let (registry, base) = match (&args.to, &manifest.registry) {
+        (Some(registry), _) => (registry, global.directory()),
+        (None, Some(registry)) => (registry, root),
+        (None, None) => {
+            return Err(CommandError::usage("`Runi.toml` does not name a registry")
+                .hint("use `--to REGISTRY`, or add `registry` under `[publish]`"));
+        }
+    };
+    let place = registry.parse::<Place>().map_err(|reason| {
+        CommandError::usage(format!("`{registry}` is not a registry: {reason}"))
+    })?;
+    Ok(place.relative_to(base))
 }

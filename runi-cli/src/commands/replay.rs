@@ -215,23 +215,7 @@ pub(super) fn work(
             .filter(|record| cells.contains_key(&record.id))
             .count();
     let replayed = replay.run(&cells)?;
-    done.runs = replayed
-        .runs
-        .iter()
-        .map(|outcome| outcome.record.clone())
-        .collect();
-    let read = plural(
-        done.runs.iter().map(|run| run.replayed.len() as u64).sum(),
-        "record",
-    );
-    let again: u64 = done.runs.iter().map(RunRecord::rows_quarantined).sum();
-    done.outcome = match done.runs.iter().find_map(|run| run.error.as_ref()) {
-        Some(error) => format!("it has stopped with the error {}", error.code),
-        None => format!(
-            "replayed {read}, quarantined {again} again, refused {}, and skipped {before}",
-            replayed.refused.len()
-        ),
-    };
+    record_outcome(&replayed, before, done);
     report(&replayed, before, site.is_json, shell)
 }
 
@@ -419,4 +403,25 @@ fn report(
             .iter()
             .any(|outcome| outcome.record.rows_quarantined() > 0);
     Ok(if stays { Exit::Problems } else { Exit::Ok })
+}
+
+/// Summarizes a replay for the audit log. `before` counts the records that were already replayed.
+fn record_outcome(replayed: &Replayed, before: usize, done: &mut JobReport) {
+    done.runs = replayed
+        .runs
+        .iter()
+        .map(|outcome| outcome.record.clone())
+        .collect();
+    let read = plural(
+        done.runs.iter().map(|run| run.replayed.len() as u64).sum(),
+        "record",
+    );
+    let again: u64 = done.runs.iter().map(RunRecord::rows_quarantined).sum();
+    done.outcome = match done.runs.iter().find_map(|run| run.error.as_ref()) {
+        Some(error) => format!("it has stopped with the error {}", error.code),
+        None => format!(
+            "replayed {read}, quarantined {again} again, refused {}, and skipped {before}",
+            replayed.refused.len()
+        ),
+    };
 }

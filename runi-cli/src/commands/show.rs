@@ -9,6 +9,7 @@ use crate::render::text::{data_table, plural};
 use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
+use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::Interval;
 use runi_model::ir::{Format, Pipeline, Route};
@@ -78,35 +79,10 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
             "the interval is {interval}; `--start` chooses another one"
         ));
     }
-    let reader = match pipeline.sinks.get(at).filter(|_| args.output) {
-        // A herd may allow a quarantine without masks.
-        Some(sink) if sink.route == Route::Invalid => {
-            let error = CommandError::usage(format!(
-                "`{step}` is a quarantine, which can have sensitive values"
-            ));
-            return Err(error.hint(format!(
-                "`runi repl --select {}` opens it without these values, and `:tables` has its name",
-                pipeline.slug
-            )));
-        }
-        Some(sink) if matches!(sink.location.format, Format::Kafka(_)) => {
-            let error = CommandError::usage(format!("`{step}` is a topic, which has no end"));
-            return Err(error.hint(format!(
-                "`runi show {}.{}` computes its rows",
-                pipeline.slug,
-                pipeline.node_name(sink.input)
-            )));
-        }
-        Some(_) => {
-            let reader = view::reader_of(&workspace, pipeline, at);
-            Some(reader.ok_or_else(|| {
-                CommandError::problems(format!(
-                    "cannot tell which columns of `{step}` are sensitive"
-                ))
-            })?)
-        }
-        None => None,
-    };
+    let reader = args
+        .output
+        .then(|| output_reader(&workspace, pipeline, at, step))
+        .transpose()?;
     let (pipeline, at) = reader.as_ref().map_or((pipeline, at), |reader| (reader, 0));
     let Some(node) = pipeline.nodes.get(at) else {
         return Ok(Exit::Usage);
@@ -217,5 +193,39 @@ fn find<'p>(
                     .hint(format!("write {}", names.join(" or "))),
             )
         }
+    }
+}
+
+/// A pipeline that reads back the output of the sink `step`, at index `at`.
+fn output_reader(
+    workspace: &Workspace,
+    pipeline: &Pipeline,
+    at: usize,
+    step: &str,
+) -> Result<Pipeline, CommandError> {
+    match pipeline.sinks.get(at) {
+        // A herd may allow a quarantine without masks.
+        Some(sink) if sink.route == Route::Invalid => {
+            let error = CommandError::usage(format!(
+                "`{step}` is a quarantine, which can have sensitive values"
+            ));
+            Err(error.hint(format!(
+                "`runi repl --select {}` opens it without these values, and `:tables` has its name",
+                pipeline.slug
+            )))
+        }
+        Some(sink) if matches!(sink.location.format, Format::Kafka(_)) => {
+            let error = CommandError::usage(format!("`{step}` is a topic, which has no end"));
+            Err(error.hint(format!(
+                "`runi show {}.{}` computes its rows",
+                pipeline.slug,
+                pipeline.node_name(sink.input)
+            )))
+        }
+        _ => view::reader_of(workspace, pipeline, at).ok_or_else(|| {
+            CommandError::problems(format!(
+                "cannot tell which columns of `{step}` are sensitive"
+            ))
+        }),
     }
 }

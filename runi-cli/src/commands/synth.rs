@@ -153,44 +153,7 @@ pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<E
         failed,
     )?;
 
-    shell.status(
-        Tone::Good,
-        "Wrote",
-        &format!("{} to {}", plural(args.rows, "row"), args.out),
-    );
-    for (target, rows) in generator.targets() {
-        shell.note(&format!(
-            "the rows join `{target}` with `--seed {}` and at least {}",
-            args.seed,
-            plural(rows, "row")
-        ));
-    }
-    for target in generator.unlearned_targets() {
-        let text = format!(
-            "references can have real values of `{target}` by chance; add `--like {target}=FILE` to avoid them"
-        );
-        shell.warn(&text);
-    }
-    if let Some(Violations {
-        expected,
-        unbroken,
-        lacks_rows,
-        ..
-    }) = &violations
-    {
-        if *lacks_rows {
-            shell.warn(&format!(
-                "there are too few rows to try all rules; use more `--rows` for {}",
-                unbroken.join(", ")
-            ));
-        } else if !unbroken.is_empty() {
-            shell.warn(&format!(
-                "no row breaks only {}",
-                unbroken.join(", or only ")
-            ));
-        }
-        shell.print_json(&json!({ "violations": expected, "unbroken": unbroken }))?;
-    }
+    print_summary(&generator, args, violations.as_ref(), shell)?;
     Ok(Exit::Ok)
 }
 
@@ -310,4 +273,51 @@ fn write(
     staged
         .persist(out)
         .map_err(|error| CommandError::io("write", out)(error.error))
+}
+
+fn print_summary(
+    generator: &Generator<'_>,
+    args: &SynthArgs,
+    violations: Option<&Violations>,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    shell.status(
+        Tone::Good,
+        "Wrote",
+        &format!("{} to {}", plural(args.rows, "row"), args.out),
+    );
+    for (target, rows) in generator.targets() {
+        shell.note(&format!(
+            "the rows join `{target}` with `--seed {}` and at least {}",
+            args.seed,
+            plural(rows, "row")
+        ));
+    }
+    for target in generator.unlearned_targets() {
+        let text = format!(
+            "references can have real values of `{target}` by chance; add `--like {target}=FILE` to avoid them"
+        );
+        shell.warn(&text);
+    }
+    if let Some(Violations {
+        expected,
+        unbroken,
+        lacks_rows,
+        ..
+    }) = violations
+    {
+        if *lacks_rows {
+            shell.warn(&format!(
+                "there are too few rows to try all rules; use more `--rows` for {}",
+                unbroken.join(", ")
+            ));
+        } else if !unbroken.is_empty() {
+            shell.warn(&format!(
+                "no row breaks only {}",
+                unbroken.join(", or only ")
+            ));
+        }
+        shell.print_json(&json!({ "violations": expected, "unbroken": unbroken }))?;
+    }
+    Ok(())
 }

@@ -153,7 +153,7 @@ fn packages_are_locked_by_their_content() {
     );
     user.runi(&["update", "--locked"])
         .exits(3)
-        .stderr_has(&["Refused `base`"]);
+        .stderr_has(&["Rejected `base`"]);
 }
 
 #[test]

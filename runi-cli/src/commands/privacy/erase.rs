@@ -119,42 +119,7 @@ pub(crate) fn work(
     };
     let options = options(&workspace, &pipelines, erasure.yes, site)?;
     let mut report = erase(&pipelines, &request, &options).map_err(explain)?;
-    let others: Vec<String> = workspace
-        .manifest()
-        .environments
-        .keys()
-        .filter(|name| **name != report.environment)
-        .cloned()
-        .collect();
-    if !others.is_empty() {
-        report.not_searched.push(format!(
-            "other environments: {}; erase there with `--env`",
-            quoted_list(&others)
-        ));
-    }
-    let herds = Vec::from_iter(
-        request
-            .other_readers
-            .iter()
-            .map(|pipeline| pipeline.herd_in(name))
-            .collect::<BTreeSet<_>>(),
-    );
-    if !herds.is_empty() {
-        report.not_searched.push(format!(
-            "other herds: {}; erase there with `--herd`",
-            quoted_list(&herds)
-        ));
-    }
-    if let Some(job) = site.job {
-        report.id.clone_from(&job.id);
-        report.not_reached.extend_from_slice(&job.not_reached);
-        if !job.untold.is_empty() {
-            let readers = quoted_list(&job.untold);
-            report
-                .not_searched
-                .push(format!("the state of {readers}, which is not on this agent; a changed file counts as a new one there"));
-        }
-    }
+    add_unsearched(&mut report, &workspace, &request, site);
     if site.is_json {
         shell.print_json(&report)?
     } else {
@@ -395,4 +360,44 @@ fn to_text(report: &Report) -> String {
         );
     }
     text
+}
+
+/// Adds the environments, herds and locations that were out of scope to the report.
+fn add_unsearched(report: &mut Report, workspace: &Workspace, request: &Request, site: &Site<'_>) {
+    let others: Vec<String> = workspace
+        .manifest()
+        .environments
+        .keys()
+        .filter(|name| **name != report.environment)
+        .cloned()
+        .collect();
+    if !others.is_empty() {
+        report.not_searched.push(format!(
+            "other environments: {}; erase there with `--env`",
+            quoted_list(&others)
+        ));
+    }
+    let herds = Vec::from_iter(
+        request
+            .other_readers
+            .iter()
+            .map(|pipeline| pipeline.herd_in(&workspace.manifest().name))
+            .collect::<BTreeSet<_>>(),
+    );
+    if !herds.is_empty() {
+        report.not_searched.push(format!(
+            "other herds: {}; erase there with `--herd`",
+            quoted_list(&herds)
+        ));
+    }
+    if let Some(job) = site.job {
+        report.id.clone_from(&job.id);
+        report.not_reached.extend_from_slice(&job.not_reached);
+        if !job.untold.is_empty() {
+            let readers = quoted_list(&job.untold);
+            report
+                .not_searched
+                .push(format!("the state of {readers}, which is not on this agent; a changed file counts as a new one there"));
+        }
+    }
 }

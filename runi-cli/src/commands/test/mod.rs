@@ -106,30 +106,7 @@ fn test(
         .hint("`runi test` without names runs all tests"));
     }
     let selected = tests.len();
-    tests.retain(|test| {
-        args.partition
-            .is_none_or(|partition| partition.has(&test.name))
-    });
-    if let Some(revision) = &args.changed_since {
-        let all = tests.len();
-        changed::retain(
-            &mut tests,
-            suite,
-            revision,
-            args.synthetic.requested(),
-            global,
-        )
-        .map_err(|error| changed::report(error, args.format, suite, shell))?;
-        shell.status(
-            Tone::Note,
-            "Selected",
-            &format!(
-                "{} of {}; the others are unchanged",
-                tests.len(),
-                plural(all as u64, "test")
-            ),
-        );
-    }
+    narrow(&mut tests, suite, args, global, shell)?;
     let results = if args.goldens.update || args.goldens.review {
         let mut results: Vec<TestResult> = suite
             .run_all(&tests, Repeat::Times(1))
@@ -302,4 +279,33 @@ fn as_test(error: &Diagnostic, workspace: &Workspace) -> TestRuns {
         },
         Duration::ZERO,
     )
+}
+
+/// Applies `--partition` and `--changed-since`.
+fn narrow(
+    tests: &mut Vec<Test<'_>>,
+    suite: &Suite<'_>,
+    args: &TestArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    tests.retain(|test| {
+        args.partition
+            .is_none_or(|partition| partition.has(&test.name))
+    });
+    if let Some(revision) = &args.changed_since {
+        let all = tests.len();
+        changed::retain(tests, suite, revision, args.synthetic.requested(), global)
+            .map_err(|error| changed::report(error, args.format, suite, shell))?;
+        shell.status(
+            Tone::Note,
+            "Selected",
+            &format!(
+                "{} of {}; the others are unchanged",
+                tests.len(),
+                plural(all as u64, "test")
+            ),
+        );
+    }
+    Ok(())
 }

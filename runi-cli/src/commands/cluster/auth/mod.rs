@@ -137,125 +137,141 @@ impl AuthCommand {
                     Exit::Problems
                 });
             }
-            Self::Add(args) => {
-                let out = global.directory().join(&args.out);
-                if out.exists() {
-                    return Err(
-                        CommandError::usage(format!("`{}` exists already", out.display()))
-                            .hint("choose another name for `--out`"),
-                    );
-                }
-                let key = SigningKey::generate();
-                let request = CreateAccountRequest {
-                    name: args.name.clone(),
-                    groups: args.groups.clone(),
-                    admin: args.admin,
-                    days: args.days,
-                    signing_key: key.public().to_base64(),
-                };
-                let created =
-                    cluster.call(async |client| client.create_account(request.clone()).await)?;
-                cluster
-                    .login()
-                    .of_account(created.token, &key)?
-                    .write_to(&out)?;
-                shell.status(
-                    Tone::Good,
-                    "Created",
-                    &format!(
-                        "the account `{}`, with its credentials in `{}`",
-                        args.name,
-                        out.display()
-                    ),
-                );
-            }
-            Self::List(args) => {
-                let accounts = cluster
-                    .call(async |client| client.list_accounts(ListAccountsRequest {}).await)?
-                    .accounts;
-                if args.format == DataFormat::Json {
-                    return shell
-                        .print_json(&runi_api::json::list(&accounts))
-                        .map(|()| Exit::Ok);
-                }
-                let rows = accounts.into_iter().map(|account| {
-                    let role = match (account.blocked, account.admin) {
-                        (true, _) => "blocked",
-                        (false, true) => "administrator",
-                        (false, false) => "",
-                    };
-                    vec![
-                        account.name,
-                        account.groups.join(" "),
-                        role.to_owned(),
-                        account.provider,
-                    ]
-                });
-                shell.print(&table(
-                    &["name", "groups", "role", "provider"],
-                    &[],
-                    &rows.collect::<Vec<_>>(),
-                ));
-            }
+            Self::Add(args) => add_account(args, &cluster, global, shell)?,
+            Self::List(args) => list_accounts(args, &cluster, shell)?,
             Self::Token(args) => token::create(args, &cluster, global, shell)?,
             Self::Tokens(args) => token::list(args.format, &cluster, shell)?,
             Self::Revoke(args) => token::revoke(args, &cluster, shell)?,
-            Self::Trust(args) if args.undo => {
-                let request = RemoveProviderRequest {
-                    issuer: args.issuer.clone(),
-                };
-                cluster.call(async |client| client.remove_provider(request.clone()).await)?;
-                shell.status(
-                    Tone::Good,
-                    "Removed",
-                    &format!("`{}`, and the accounts that it has confirmed", args.issuer),
-                );
-            }
-            Self::Trust(args) => {
-                let provider = Provider {
-                    issuer: args.issuer.clone(),
-                    audience: args.client_id.clone().unwrap_or_default(),
-                    client_secret: args.client_secret.clone().unwrap_or_default(),
-                    name_claim: args.name_claim.clone().unwrap_or_default(),
-                    groups_claim: args.groups_claim.clone(),
-                    groups: args.groups.clone(),
-                    require: args.require.iter().cloned().collect(),
-                };
-                let request = TrustProviderRequest {
-                    provider: Some(provider),
-                };
-                cluster.call(async |client| client.trust_provider(request.clone()).await)?;
-                shell.status(
-                    Tone::Good,
-                    "Trusted",
-                    &format!("`{}`; others can now log in with:", args.issuer),
-                );
-                shell.print(&format!(
-                    "runi login {}",
-                    cluster.login().public_location().to_text()
-                ));
-            }
-            Self::Remove(args) => {
-                let request = RemoveAccountRequest {
-                    name: args.name.clone(),
-                    forget: args.forget,
-                };
-                let removed =
-                    cluster.call(async |client| client.remove_account(request.clone()).await)?;
-                match removed.blocked {
-                    true => shell.status(
-                        Tone::Good,
-                        "Blocked",
-                        &format!("`{}`; `--forget` lets its owner log in again", args.name),
-                    ),
-                    false => shell.status(
-                        Tone::Good,
-                        "Removed",
-                        &format!("the account `{}`", args.name),
-                    ),
-                }
-            }
+            Self::Trust(args) if args.undo => remove_provider(args, &cluster, shell)?,
+            Self::Trust(args) => trust_provider(args, &cluster, shell)?,
+            Self::Remove(args) => remove_account(args, &cluster, shell)?,
         }
         Ok(Exit::Ok)
     }
+}
+
+fn add_account(
+    args: &AddArgs,
+    cluster: &Cluster,
+    global: &Global,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let out = global.directory().join(&args.out);
+    if out.exists() {
+        return Err(
+            CommandError::usage(format!("`{}` exists already", out.display()))
+                .hint("choose another name for `--out`"),
+        );
+    }
+    let key = SigningKey::generate();
+    let request = CreateAccountRequest {
+        name: args.name.clone(),
+        groups: args.groups.clone(),
+        admin: args.admin,
+        days: args.days,
+        signing_key: key.public().to_base64(),
+    };
+    let created = cluster.call(async |client| client.create_account(request.clone()).await)?;
+    cluster
+        .login()
+        .of_account(created.token, &key)?
+        .write_to(&out)?;
+    shell.status(
+        Tone::Good,
+        "Created",
+        &format!(
+            "the account `{}`, with its credentials in `{}`",
+            args.name,
+            out.display()
+        ),
+    );
+    Ok(())
+}
+
+fn list_accounts(args: &FormatArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+    let accounts = cluster
+        .call(async |client| client.list_accounts(ListAccountsRequest {}).await)?
+        .accounts;
+    if args.format == DataFormat::Json {
+        return shell.print_json(&runi_api::json::list(&accounts));
+    }
+    let rows = accounts.into_iter().map(|account| {
+        let role = match (account.blocked, account.admin) {
+            (true, _) => "blocked",
+            (false, true) => "administrator",
+            (false, false) => "",
+        };
+        vec![
+            account.name,
+            account.groups.join(" "),
+            role.to_owned(),
+            account.provider,
+        ]
+    });
+    shell.print(&table(
+        &["name", "groups", "role", "provider"],
+        &[],
+        &rows.collect::<Vec<_>>(),
+    ));
+    Ok(())
+}
+
+fn remove_provider(args: &TrustArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+    let request = RemoveProviderRequest {
+        issuer: args.issuer.clone(),
+    };
+    cluster.call(async |client| client.remove_provider(request.clone()).await)?;
+    shell.status(
+        Tone::Good,
+        "Removed",
+        &format!("`{}`, and the accounts that it has confirmed", args.issuer),
+    );
+    Ok(())
+}
+
+fn trust_provider(args: &TrustArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+    let provider = Provider {
+        issuer: args.issuer.clone(),
+        audience: args.client_id.clone().unwrap_or_default(),
+        client_secret: args.client_secret.clone().unwrap_or_default(),
+        name_claim: args.name_claim.clone().unwrap_or_default(),
+        groups_claim: args.groups_claim.clone(),
+        groups: args.groups.clone(),
+        require: args.require.iter().cloned().collect(),
+    };
+    let request = TrustProviderRequest {
+        provider: Some(provider),
+    };
+    cluster.call(async |client| client.trust_provider(request.clone()).await)?;
+    shell.status(
+        Tone::Good,
+        "Trusted",
+        &format!("`{}`; others can now log in with:", args.issuer),
+    );
+    shell.print(&format!(
+        "runi login {}",
+        cluster.login().public_location().to_text()
+    ));
+    Ok(())
+}
+
+fn remove_account(args: &RemoveArgs, cluster: &Cluster, shell: &Shell) -> Result<(), CommandError> {
+    let request = RemoveAccountRequest {
+        name: args.name.clone(),
+        forget: args.forget,
+    };
+    let removed = cluster.call(async |client| client.remove_account(request.clone()).await)?;
+    match removed.blocked {
+        true => shell.status(
+            Tone::Good,
+            "Blocked",
+            &format!("`{}`; `--forget` lets its owner log in again", args.name),
+        ),
+        false => shell.status(
+            Tone::Good,
+            "Removed",
+            &format!("the account `{}`", args.name),
+        ),
+    }
+    Ok(())
 }
