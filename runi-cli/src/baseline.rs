@@ -43,7 +43,7 @@ pub(crate) fn open(
                 check.detail
             );
             return Err(CommandError::problems(message)
-                .hint(format!("if its key has ended, sign it again: `runi artifact sign {reference}`"))
+                .hint(format!("if its key has expired, sign it again: `runi artifact sign {reference}`"))
                 .hint(format!("if you know that it is yours, name its digest: `--against {}@{}`", against.place, before.digest()))
                 .hint("if it is not yours, name your last version with `--against`, and find out who can write to the registry")
                 .explained(NOT_VERIFIED.id));

@@ -39,7 +39,7 @@ impl Cluster {
                 ));
             }
             CommandError::usage("you have no credentials for a cluster")
-                .hint("`runi up` starts one on this machine, and writes them")
+                .hint("run `runi up` to start a local cluster")
                 .hint(format!(
                     "to use another one, set `{VARIABLE}` to a file with its credentials"
                 ))
@@ -159,11 +159,12 @@ impl Cluster {
             let answer = self
                 .runtime
                 .block_on(async { tokio::time::timeout(limit, call(&mut client)).await });
-            let status =
-                match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer in time"))) {
-                    Ok(answer) => return Ok(answer.into_inner()),
-                    Err(status) => status,
-                };
+            let status = match answer
+                .unwrap_or_else(|_| Err(Status::unavailable("the request timed out")))
+            {
+                Ok(answer) => return Ok(answer.into_inner()),
+                Err(status) => status,
+            };
             if status.code() == Code::Unauthenticated && !is_renewed {
                 is_renewed = self.renew()?;
                 if is_renewed {
@@ -331,11 +332,11 @@ pub(crate) fn refused(status: &Status, address: &str) -> CommandError {
         Code::NotFound | Code::InvalidArgument => CommandError::usage(message),
         Code::FailedPrecondition | Code::Aborted | Code::AlreadyExists | Code::PermissionDenied => CommandError::problems(message),
         Code::Unauthenticated => CommandError::environment(message)
-            .hint("`runi login` gets new credentials; so do `runi cluster auth token` for a script, `runi cluster auth add` for an account, and `runi up` on the first member"),
-        _ if message.contains("leader") => CommandError::environment(message).hint("start the other members again"),
+            .hint("`runi login` gets new credentials; so do `runi cluster auth token` for a script, `runi cluster auth add` for an account, and `runi up` on the bootstrap node"),
+        _ if message.contains("leader") => CommandError::environment(message).hint("restart the other servers"),
         _ => {
             let message = format!("the cluster at `{address}` does not answer: {message}");
-            CommandError::environment(message).hint("start it again with `runi up` and the same options as before, above all `--state` and `--data`")
+            CommandError::environment(message).hint("restart it with `runi up` and the same options, especially `--state` and `--data`")
         }
     }
 }

@@ -204,7 +204,7 @@ impl<'a> Schedule<'a> {
                     Tone::Note,
                     "Skipped",
                     &format!(
-                        "{what} of `{}`, which ran before; `--rerun` runs them anew",
+                        "{what} of `{}`, which ran before; use `--rerun` to repeat them",
                         pipeline.slug
                     ),
                 );

@@ -65,7 +65,7 @@ pub(crate) fn load(
         .filter(|(_, key)| Some(&key.owner) == owner);
     match entries.find_map(|(name, key)| Some((name, key.objection(purpose, today())?))) {
         Some((name, why)) => Err(unusable(format!(
-            "the key `{name}` {why}, so its signatures do not count"
+            "the key `{name}` {why}, so its signatures are invalid"
         ))
         .hint("`runi artifact keys list` shows which keys are valid")),
         None => Ok(found),
@@ -93,7 +93,7 @@ fn find(
         return match known {
             Some((name, _)) => Ok((name.clone(), Signer::Key(key))),
             None => Err(unusable(format!(
-                "`{KEY_VARIABLE}` has another key than `Runi.toml` trusts"
+                "`{KEY_VARIABLE}` holds a key that `Runi.toml` does not trust"
             ))
             .hint(format!("`runi artifact keys trust NAME {public}` adds it"))),
         };
@@ -190,10 +190,10 @@ fn passphrase(prompt: &str) -> Result<Zeroizing<String>, CommandError> {
         return Ok(Zeroizing::new(passphrase));
     }
     if !std::io::stdin().is_terminal() {
-        return Err(
-            unusable("a passphrase is needed, and there is no terminal to ask for it")
-                .hint(format!("set the variable `{PASSPHRASE_VARIABLE}`")),
-        );
+        return Err(unusable(
+            "a passphrase is required, but there is no terminal to prompt for it",
+        )
+        .hint(format!("set the variable `{PASSPHRASE_VARIABLE}`")));
     }
     let terminal = console::Term::stderr();
     let entered = terminal
@@ -211,7 +211,7 @@ fn new_passphrase() -> Result<Zeroizing<String>, CommandError> {
             "the passphrase must have at least {MIN_PASSPHRASE} characters"
         )));
     }
-    if passphrase("The same again: ")? != first {
+    if passphrase("Confirm passphrase: ")? != first {
         return Err(CommandError::usage("the passphrases differ"));
     }
     Ok(first)

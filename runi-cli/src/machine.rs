@@ -86,9 +86,9 @@ pub(crate) fn refused(reason: impl Display) -> ExitCode {
 pub(crate) fn check_clock() -> Result<(), CommandError> {
     match SystemTime::now().duration_since(UNIX_EPOCH) {
         Ok(_) => Ok(()),
-        Err(_) => Err(CommandError::environment(
-            "the clock of this machine shows a date before 1970",
-        )
-        .hint("set the clock and try again")),
+        Err(_) => Err(
+            CommandError::environment("the system clock is set to a date before 1970")
+                .hint("set the clock and try again"),
+        ),
     }
 }

@@ -62,7 +62,7 @@ type Program = Client<
 
 fn failed(provider: &Provider, reason: impl ToString) -> CommandError {
     CommandError::environment(format!(
-        "`{}` does not confirm who you are: {}",
+        "authentication with `{}` failed: {}",
         provider.issuer,
         reason.to_string()
     ))
@@ -93,7 +93,7 @@ fn program(provider: &Provider, endpoints: &Endpoints) -> Result<Program, Comman
     let tokens = endpoints
         .token_endpoint
         .clone()
-        .ok_or_else(|| failed(provider, "it has no address for tokens"))?;
+        .ok_or_else(|| failed(provider, "it has no token endpoint"))?;
     let tokens = TokenUrl::new(tokens).map_err(|error| failed(provider, error))?;
     let program = Client::new(ClientId::new(provider.audience.clone()))
         .set_token_uri(tokens)
@@ -109,7 +109,7 @@ fn confirmed(provider: &Provider, answer: &Answer) -> Result<Confirmation, Comma
         .extra_fields()
         .id_token
         .clone()
-        .ok_or_else(|| failed(provider, "its answer has no ID token"))?;
+        .ok_or_else(|| failed(provider, "its response has no ID token"))?;
     Ok(Confirmation {
         id_token,
         refresh_token: answer.refresh_token().map(|token| token.secret().clone()),

@@ -64,7 +64,7 @@ pub(crate) fn location(
 }
 
 fn invalid_name(topic: &str) -> CommandError {
-    CommandError::usage(format!("`{topic}` is not a valid name for a topic"))
+    CommandError::usage(format!("`{topic}` is not a valid topic name"))
         .hint("use letters, digits, `.`, `_` and `-`")
 }
 
@@ -136,19 +136,7 @@ pub(crate) fn contract(
             message,
             imports,
         } => {
-            // The registry chooses these paths, and they must not leave the directory.
-            let is_inside = |name: &str| {
-                Path::new(name)
-                    .components()
-                    .all(|part| matches!(part, Component::Normal(_)))
-            };
-            for (name, text) in imports.iter().filter(|(name, _)| is_inside(name)) {
-                let file = directory.path().join(name);
-                file.parent()
-                    .map_or(Ok(()), std::fs::create_dir_all)
-                    .and_then(|()| std::fs::write(&file, text))
-                    .map_err(CommandError::io("write", &file))?;
-            }
+            write_imports(&imports, directory.path())?;
             if options.types.is_empty() {
                 options.types.extend(message);
             }
@@ -173,4 +161,22 @@ pub(crate) fn contract(
         .filter(|field| field.default.is_some() || format == MessageFormat::Protobuf)
         .for_each(|field| field.rules.required = None);
     Ok(Some((imported, format)))
+}
+
+/// Writes the files that a Protobuf schema imports, given as path and contents.
+fn write_imports(imports: &[(String, String)], directory: &Path) -> Result<(), CommandError> {
+    // The registry chooses these paths, and they must not leave the directory.
+    let is_inside = |name: &str| {
+        Path::new(name)
+            .components()
+            .all(|part| matches!(part, Component::Normal(_)))
+    };
+    for (name, text) in imports.iter().filter(|(name, _)| is_inside(name)) {
+        let file = directory.join(name);
+        file.parent()
+            .map_or(Ok(()), std::fs::create_dir_all)
+            .and_then(|()| std::fs::write(&file, text))
+            .map_err(CommandError::io("write", &file))?;
+    }
+    Ok(())
 }

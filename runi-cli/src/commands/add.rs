@@ -46,7 +46,7 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
     let text = files::read(&root.join(FILE))?;
     if !is_package_name(&args.name) {
         return Err(
-            CommandError::usage(format!("`{}` is not a name for a package", args.name))
+            CommandError::usage(format!("`{}` is not a valid package name", args.name))
                 .hint("use lower-case letters, digits, `-` and `_`"),
         );
     }

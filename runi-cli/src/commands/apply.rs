@@ -78,7 +78,7 @@ pub(super) fn execute(
             "the plan removes {} from the cluster",
             removed.join(" and ")
         );
-        return Err(CommandError::problems(message).hint("`--remove` does it"));
+        return Err(CommandError::problems(message).hint("pass `--remove` to confirm"));
     }
     let request = once(ApplyRequest { plan: Some(plan) });
     let has_changes = request()
@@ -128,7 +128,7 @@ pub(super) fn started(
     shell.status(Tone::Good, "Started", &plural(runs.len() as u64, "run"));
     if !wait {
         if !runs.is_empty() {
-            shell.help("`runi runs ps` shows how they are doing");
+            shell.help("`runi runs ps` shows their status");
         }
         return Ok(Exit::Ok);
     }

@@ -41,7 +41,7 @@ fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, Comm
         Some(out) if std::fs::read_dir(&out).is_ok_and(|mut entries| entries.next().is_some()) => {
             return Err(
                 CommandError::usage(format!("`{}` is not empty", out.display()))
-                    .hint("`--out` names another directory"),
+                    .hint("choose another directory with `--out`"),
             );
         }
         Some(out) => out,
@@ -134,7 +134,7 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
             "{}{}",
             plural(count as u64, "section"),
             if count > HITS {
-                "; these are the best"
+                "; showing the best matches"
             } else {
                 ""
             }

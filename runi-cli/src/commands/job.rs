@@ -98,7 +98,7 @@ pub(super) fn start(
     shell.status(
         Tone::Note,
         "Started",
-        &format!("the run {id}; it goes on without this command, `runi runs logs` shows its report, and `runi runs cancel` stops it"),
+        &format!("the run {id}; it continues if you exit, `runi runs logs` shows its report, and `runi runs cancel` stops it"),
     );
     let mut told = String::new();
     loop {
@@ -114,14 +114,14 @@ pub(super) fn start(
             continue;
         }
         if run.attempt > 1 && !run.job().is_preview() {
-            shell.warn("an earlier attempt was lost; what it has done stays, and the report does not count it");
+            shell.warn("an earlier attempt was lost; its changes remain, but are not included in the report");
         }
         return output.ok_or_else(|| {
             let message = format!("the run {id} has ended without a report: {}", run.reason);
             match run.state() {
                 State::Cancelled => CommandError::problems(message),
                 _ => CommandError::environment(message)
-                    .hint("remove the cause, and repeat this command; it does nothing twice"),
+                    .hint("fix the cause and retry; the command is idempotent"),
             }
         });
     }

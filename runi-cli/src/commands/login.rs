@@ -38,7 +38,7 @@ pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<E
             .map(|login| login.location())
             .ok_or_else(|| {
                 CommandError::usage("you have not used a cluster yet")
-                    .hint("an administrator gets the text for `runi login` with `runi cluster auth trust`")
+                    .hint("ask an administrator for the login string printed by `runi cluster auth trust`")
             })?,
     };
     let (provider, confirmation) = match &args.id_token {

@@ -115,7 +115,7 @@ pub(super) fn make(
                 shell.status(
                     Tone::Bad,
                     "Stopped",
-                    "before the change; the cluster runs what it ran before",
+                    "before the change; the current deployment is unchanged",
                 );
                 return Err(error);
             }
@@ -131,7 +131,7 @@ pub(super) fn make(
             "the artifact has {size}, and a cluster accepts up to {}",
             bytes(MAX_MESSAGE as u64)
         );
-        return Err(CommandError::problems(message).hint("divide the workspace into smaller ones"));
+        return Err(CommandError::problems(message).hint("split the workspace into smaller ones"));
     }
     cluster.call(async |client| client.upload_artifact(upload.clone()).await)?;
     cluster.call_and_warn(shell, async |client| {

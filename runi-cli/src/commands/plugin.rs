@@ -77,7 +77,7 @@ impl PluginCommand {
         let Self::New(NewArgs { name, language }) = self;
         if !is_package_name(name) {
             return Err(
-                CommandError::usage(format!("`{name}` is not a name for a plugin"))
+                CommandError::usage(format!("`{name}` is not a valid plugin name"))
                     .hint("use lower-case letters, digits, `-` and `_`"),
             );
         }
@@ -106,7 +106,7 @@ impl PluginCommand {
                 .into_iter()
                 .find(|path| root.join(path).exists())
         }) {
-            return Err(CommandError::usage(format!("`{taken}` exists already"))
+            return Err(CommandError::usage(format!("`{taken}` already exists"))
                 .hint("choose another name"));
         }
         let (program, code) = language.files();

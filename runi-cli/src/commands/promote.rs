@@ -78,7 +78,7 @@ pub(super) fn exec(
     let records = RunLog::at(&options.root).read()?.records;
     if has_other_keys(&from, &workspace, &selected.pipelines) {
         let message = format!(
-            "`{}` uses other keys than `{to}`, so its outputs cannot be published there",
+            "`{}` uses different keys than `{to}`, so its outputs cannot be published there",
             place.environment
         );
         return Err(CommandError::problems(message).hint(format!(

@@ -291,7 +291,7 @@ fn list(waiting: &[Waiting], is_json: bool, shell: &Shell) -> Result<(), Command
 }
 
 fn exists(path: &Path) -> CommandError {
-    CommandError::usage(format!("`{}` exists already", path.display()))
+    CommandError::usage(format!("`{}` already exists", path.display()))
         .hint("delete it, or name another file")
 }
 
@@ -386,10 +386,7 @@ fn report(
         shell.status(
             Tone::Note,
             "Skipped",
-            &format!(
-                "{} that earlier replays have brought to the outputs",
-                plural(before as u64, "record")
-            ),
+            &format!("{} already replayed", plural(before as u64, "record")),
         );
     }
     if let Some(error) = runs

@@ -249,7 +249,7 @@ fn change(
         ));
     }
     if !is_empty && !args.yes {
-        shell.help("add `--yes` to do it");
+        shell.help("add `--yes` to apply the changes");
     }
     Ok(Exit::Ok)
 }

@@ -348,7 +348,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
             Kind::Reschedule => (33, '~', "another schedule, does not run"),
             Kind::Remove => (31, '-', "not declared any more"),
             Kind::Heal => (35, '!', "no run of this version has succeeded"),
-            Kind::Run | Kind::Unspecified => (36, '>', "reads what another one writes anew"),
+            Kind::Run | Kind::Unspecified => (36, '>', "downstream of a scenario that reruns"),
         };
         match action.scenario.as_str() {
             "" => format!(

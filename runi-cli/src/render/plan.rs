@@ -85,33 +85,7 @@ pub(crate) fn render(pipeline: &Pipeline) -> String {
             &check.condition.sql,
         );
     }
-    for sink in &pipeline.sinks {
-        let route = match &sink.route {
-            Route::All => String::new(),
-            Route::When(sql) => format!(" when {sql}"),
-            Route::Otherwise => " otherwise".to_owned(),
-            Route::Invalid => " on invalid".to_owned(),
-        };
-        let from = if sink.route == Route::Invalid {
-            "every stage"
-        } else {
-            pipeline.node_name(sink.input)
-        };
-        let _ = writeln!(
-            out,
-            "  sink {}: {} ← {from}{route}",
-            sink.name,
-            location(&sink.location)
-        );
-        for column in sink.columns.iter().filter(|column| column.mask.is_some()) {
-            let _ = writeln!(
-                out,
-                "    mask {} with {}",
-                column.name,
-                column.mask.as_ref().map_or("", |mask| mask.name())
-            );
-        }
-    }
+    write_sinks(&mut out, pipeline);
     out
 }
 
@@ -166,4 +140,34 @@ fn columns(schema: &Schema) -> String {
         })
         .collect::<Vec<_>>()
         .join(", ")
+}
+
+fn write_sinks(out: &mut String, pipeline: &Pipeline) {
+    for sink in &pipeline.sinks {
+        let route = match &sink.route {
+            Route::All => String::new(),
+            Route::When(sql) => format!(" when {sql}"),
+            Route::Otherwise => " otherwise".to_owned(),
+            Route::Invalid => " on invalid".to_owned(),
+        };
+        let from = if sink.route == Route::Invalid {
+            "every stage"
+        } else {
+            pipeline.node_name(sink.input)
+        };
+        let _ = writeln!(
+            out,
+            "  sink {}: {} ← {from}{route}",
+            sink.name,
+            location(&sink.location)
+        );
+        for column in sink.columns.iter().filter(|column| column.mask.is_some()) {
+            let _ = writeln!(
+                out,
+                "    mask {} with {}",
+                column.name,
+                column.mask.as_ref().map_or("", |mask| mask.name())
+            );
+        }
+    }
 }

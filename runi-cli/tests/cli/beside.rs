@@ -297,7 +297,7 @@ fn only_what_is_up_to_date_is_promoted() {
     space
         .runi(&["promote", "clean", "--env", "alice", "--yes"])
         .exits(1)
-        .stderr_has(&["uses other keys than `prod`"]);
+        .stderr_has(&["uses different keys than `prod`"]);
     space
         .runi(&["promote", "--env", "prod"])
         .exits(2)

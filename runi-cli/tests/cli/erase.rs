@@ -601,7 +601,7 @@ fn a_hash_of_another_spelling_is_reported() {
     erase("Readable.email=ann@example.com")
         .exits(1)
         .stdout_has(&["exactly as the source had it"])
-        .stderr_has(&["no place has this value"]);
+        .stderr_has(&["no location has this value"]);
     erase("Readable.email=Ann@example.com").exits(0);
     assert_eq!(space.text("out/hashed.csv"), "email\n");
 }

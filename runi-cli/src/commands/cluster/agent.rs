@@ -156,7 +156,7 @@ impl MachineArgs {
         }
         check_separate(&data)?;
         if data.is_empty() {
-            shell.warn("scenarios have no data on this machine; `--data DIR` names some");
+            shell.warn("this node has no data directory; add one with `--data DIR`");
         }
         let options = runi_agent::Options {
             name: identity.name().to_owned(),
@@ -251,7 +251,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
         .enable_all()
         .build();
     runtime.map_err(|error| {
-        CommandError::environment(format!("cannot start the threads of the cluster: {error}"))
+        CommandError::environment(format!("cannot start the async runtime: {error}"))
     })
 }
 
@@ -279,7 +279,7 @@ pub(crate) async fn serve(
     shell.status(
         Tone::Note,
         "Stopping",
-        "the agent; runs that have not ended will run again",
+        "the agent; unfinished runs will be retried",
     );
     serving.abort();
     agent.stop().await;

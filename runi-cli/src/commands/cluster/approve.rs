@@ -56,7 +56,7 @@ pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandErr
         (Some(_), false) => shell.status(
             Tone::Good,
             "Approved",
-            "the change; with all approvals, a branch goes on by itself, and a command can be repeated",
+            "the change; once it has all approvals, a GitOps sync resumes automatically, and a manual command can be retried",
         ),
     }
     Ok(Exit::Ok)

@@ -209,7 +209,7 @@ fn print_prices(
     shell: &Shell,
 ) {
     let prices = format!(
-        "{cpu} for an hour of CPU, {memory} for a GB-hour, {read} for a GB read, {written} for a GB written"
+        "{cpu} per CPU-hour, {memory} per GB-hour, {read} per GB read, {written} per GB written"
     );
     shell.note(&format!(
         "the prices from {from} on, in {currency}: {prices}"

@@ -152,10 +152,10 @@ pub(super) fn join_token(args: &JoinTokenArgs, shell: &Shell) -> Result<Exit, Co
         Cluster::connect()?
             .call(async |client| client.revoke_join_tokens(RevokeJoinTokensRequest {}).await)?;
         shell.status(
-                    Tone::Good,
-                    "Revoked",
-                    "all tokens with which machines can join; `runi cluster status` lists those that have joined",
-                );
+            Tone::Good,
+            "Revoked",
+            "all join tokens; `runi cluster status` lists the nodes that already joined",
+        );
         return Ok(Exit::Ok);
     }
 
@@ -209,7 +209,7 @@ pub(super) fn leave(
         shell.status(
             Tone::Note,
             "Waiting",
-            &format!("for the end of {}", plural(runs, "run")),
+            &format!("for {} to finish", plural(runs, "run")),
         )
     };
     let name = runtime()?.block_on(runi_cluster::leave(&directory, waiting))?;
@@ -292,9 +292,9 @@ pub(super) fn restore(
         ),
     );
     shell.warn("accounts, tokens and secrets are as they were at the time of the backup");
-    shell.help("revoke and set again what has changed since; with an earlier key for masks, tables would get other hashes");
+    shell.help("repeat any later revocations and secret changes; an outdated mask key produces different hashes");
     shell.help(
-                    "stop all old machines first, because their streams go on; if the address changes, start agents with a new `--join`",
+                    "stop all old nodes first, because their streams keep running; if the address changes, start agents with a new `--join`",
                 );
     Ok(Exit::Ok)
 }

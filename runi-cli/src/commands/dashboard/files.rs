@@ -60,7 +60,7 @@ fn earlier_files(out: &Path) -> Result<BTreeSet<String>, CommandError> {
             .collect()
     };
     let mut names = list().map_err(|error| {
-        CommandError::io("use", out)(error).hint("`--out` names another directory")
+        CommandError::io("use", out)(error).hint("choose another directory with `--out`")
     })?;
     let is_asset = |name: &String| ASSETS.iter().any(|asset| asset.name == name);
     names.retain(|name| is_asset(name) || Name::parse(name).is_some());
@@ -69,7 +69,7 @@ fn earlier_files(out: &Path) -> Result<BTreeSet<String>, CommandError> {
             "`{}` has `{name}` of another site",
             out.display()
         ))
-        .hint("`--out` names another directory")),
+        .hint("choose another directory with `--out`")),
         _ => Ok(names),
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn exec(
     let runtime = crate::commands::cluster::agent::runtime()?;
     let in_use = |error| {
         CommandError::environment(format!("cannot listen on this machine: {error}"))
-            .hint("`--port` names another port")
+            .hint("choose another port with `--port`")
     };
     let listener = runtime
         .block_on(TcpListener::bind((
@@ -79,7 +79,7 @@ pub(super) fn exec(
     shell.status(
         Tone::Good,
         "Serving",
-        "the dashboard; open this address in a browser, and end it with Ctrl-C",
+        "the dashboard; open this address in a browser, and press Ctrl-C to stop",
     );
     runtime.spawn(serve(listener, Arc::new(proxy)));
     // The connection to the cluster belongs to this thread.

@@ -22,45 +22,7 @@ pub(super) fn infer(
     from: &[PathBuf],
     shell: &Shell,
 ) -> Result<Inferred, CommandError> {
-    let urls: Vec<String> = from
-        .iter()
-        .map(|url| url.to_string_lossy().into_owned())
-        .collect();
-    if urls.iter().any(|url| url.contains('@')) {
-        return Err(CommandError::usage("a user needs a secret, which only a workspace can name")
-            .hint("run `runi init --template empty`, add the connection to `Runi.toml`, and run `runi contract gen --connection NAME`"));
-    }
-    let usage = || {
-        CommandError::usage("the addresses are invalid")
-            .hint("write `--from kafka://host:9092`, and perhaps `http://registry:8081` after it")
-    };
-    let (url, registry) = match urls.as_slice() {
-        [url] => (url, None),
-        [url, registry] if matches!(scheme(registry), Some("http" | "https")) => {
-            (url, Some(registry.clone()))
-        }
-        _ => return Err(usage()),
-    };
-    let mut manifest = format!(
-        "[workspace]\nname = {:?}\n\n[env.dev.connections.{CONNECTION}]\nurl = {url:?}\n",
-        workspace_name(target)
-    );
-    manifest.extend(
-        registry
-            .iter()
-            .map(|registry| format!("registry = {registry:?}\n")),
-    );
-    let login = KafkaLogin {
-        brokers: Brokers::parse(url).ok_or_else(usage)?,
-        password: None,
-        registry,
-        registry_password: None,
-    };
-    let kafka = Kafka::new(
-        BTreeMap::from([(CONNECTION.to_owned(), login)]),
-        SecretOrigins::new(),
-        target.to_owned(),
-    );
+    let (kafka, manifest) = connect(target, from)?;
     let mut written = BTreeMap::from([
         (".gitignore".to_owned(), ".runi/\nout/\n".to_owned()),
         ("Runi.toml".to_owned(), manifest),
@@ -134,4 +96,48 @@ fn for_delta(ty: &mut DataType) {
         DataType::Struct(fields) => fields.iter_mut().for_each(|(_, ty)| for_delta(ty)),
         _ => {}
     }
+}
+
+/// A client for the brokers, and a `Runi.toml` that declares the same connection.
+fn connect(target: &Path, from: &[PathBuf]) -> Result<(Kafka, String), CommandError> {
+    let urls: Vec<String> = from
+        .iter()
+        .map(|url| url.to_string_lossy().into_owned())
+        .collect();
+    if urls.iter().any(|url| url.contains('@')) {
+        return Err(CommandError::usage("a user needs a secret, which only a workspace can name")
+            .hint("run `runi init --template empty`, add the connection to `Runi.toml`, and run `runi contract gen --connection NAME`"));
+    }
+    let usage = || {
+        CommandError::usage("the addresses are invalid")
+            .hint("write `--from kafka://host:9092`, and perhaps `http://registry:8081` after it")
+    };
+    let (url, registry) = match urls.as_slice() {
+        [url] => (url, None),
+        [url, registry] if matches!(scheme(registry), Some("http" | "https")) => {
+            (url, Some(registry.clone()))
+        }
+        _ => return Err(usage()),
+    };
+    let mut manifest = format!(
+        "[workspace]\nname = {:?}\n\n[env.dev.connections.{CONNECTION}]\nurl = {url:?}\n",
+        workspace_name(target)
+    );
+    manifest.extend(
+        registry
+            .iter()
+            .map(|registry| format!("registry = {registry:?}\n")),
+    );
+    let login = KafkaLogin {
+        brokers: Brokers::parse(url).ok_or_else(usage)?,
+        password: None,
+        registry,
+        registry_password: None,
+    };
+    let kafka = Kafka::new(
+        BTreeMap::from([(CONNECTION.to_owned(), login)]),
+        SecretOrigins::new(),
+        target.to_owned(),
+    );
+    Ok((kafka, manifest))
 }

@@ -134,7 +134,7 @@ pub(crate) fn work(
         + report.not_reached.len();
     done.outcome = match erasure.yes {
         true => format!(
-            "removed {removed} by `{}`; places where something may remain: {open}",
+            "removed {removed} by `{}`; locations where data may remain: {open}",
             report.subject
         ),
         false => format!("searched by `{}`", report.subject),
@@ -156,7 +156,7 @@ pub(crate) fn work(
         .iter()
         .any(|place| place.kind != PlaceKind::Source && place.found.own() > 0)
     {
-        shell.help("add `--yes` to remove these rows for good");
+        shell.help("add `--yes` to delete these rows permanently");
     }
     if report.not_reached.is_empty()
         && report
@@ -165,13 +165,13 @@ pub(crate) fn work(
             .all(|place| place.found == Found::default())
     {
         shell.warn(
-            "no place has this value; unless the person was erased before, check how it is spelled",
+            "no location has this value; unless the person was erased before, check how it is spelled",
         );
     }
     if report.is_complete() {
         return Ok(Exit::Ok);
     }
-    shell.warn("the erasure is incomplete: something about the person may remain");
+    shell.warn("the erasure is incomplete: some of the subject's data may remain");
     Ok(Exit::Problems)
 }
 

@@ -18,7 +18,9 @@ pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), 
             "`{}` is a stream, so `--rerun` cannot repeat it",
             stream.slug
         ));
-        return Err(error.hint("delete its outputs to start anew, or name the other scenarios"));
+        return Err(
+            error.hint("delete its outputs for a full refresh, or select only the other scenarios")
+        );
     }
     // Without names, the command follows the streams among all scenarios.
     let needs_all = args.follow && !args.scenarios.is_empty()
@@ -29,7 +31,7 @@ pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), 
     {
         Some(batch) => Err(
             CommandError::usage(format!("`{}` is not a stream", batch.slug))
-                .hint("write `stream=true` in a source into which files arrive"),
+                .hint("set `stream=true` on a source that receives new files"),
         ),
         None => Ok(()),
     }

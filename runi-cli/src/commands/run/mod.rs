@@ -355,14 +355,19 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Ends the process if it outlives a signal for long. A request to a server does not notice signals.
 pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
     // Without the thread, a second signal still ends the process.
-    let _ = std::thread::Builder::new().name("overdue".to_owned()).spawn(move || {
-        while !interrupt.load(Relaxed) {
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        std::thread::sleep(PATIENCE);
-        write_stderr(false, "error: the run has not stopped in time; the next one completes or removes what it has left");
-        std::process::exit(130);
-    });
+    let _ = std::thread::Builder::new()
+        .name("overdue".to_owned())
+        .spawn(move || {
+            while !interrupt.load(Relaxed) {
+                std::thread::sleep(Duration::from_millis(200));
+            }
+            std::thread::sleep(PATIENCE);
+            write_stderr(
+                false,
+                "error: the run did not stop in time; the next run will recover its outputs",
+            );
+            std::process::exit(130);
+        });
 }
 
 /// A flag that a signal sets. A second signal ends the process.

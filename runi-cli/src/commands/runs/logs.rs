@@ -58,9 +58,7 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
             .output
         {
             Some(output) => _ = crate::commands::job::print(&output, shell),
-            None => {
-                shell.note("the job has no report; the cluster keeps one for an hour after the end")
-            }
+            None => shell.note("the job has no report; reports are retained for one hour"),
         }
         return Ok(Exit::Ok);
     }

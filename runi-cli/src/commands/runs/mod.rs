@@ -273,7 +273,7 @@ fn print_gaps(spans: &[Span], shell: &Shell) {
         };
         let all: Vec<String> = gaps.iter().map(|span| span.range()).collect();
         shell
-            .warn(&format!("`{scenario}` is missing {}; `runi run {scenario} --start {first} --end {last}` fills the gap", all.join(", ")));
+            .warn(&format!("`{scenario}` is missing {}; `runi run {scenario} --start {first} --end {last}` backfills the gap", all.join(", ")));
     }
 }
 

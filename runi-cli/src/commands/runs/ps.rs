@@ -52,9 +52,9 @@ pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit
             DataFormat::Human if !schedules.is_empty() => {
                 shell.print(&render::cluster::schedules(&schedules))
             }
-            DataFormat::Human if args.late => shell.note("nothing that you may see is late"),
+            DataFormat::Human if args.late => shell.note("no schedules visible to you are late"),
             DataFormat::Human => shell.note(
-                "no scenario that you may see has a `@schedule`; add one, and use `runi apply`",
+                "no scenario visible to you has a `@schedule`; add one, and use `runi apply`",
             ),
         }
         return Ok(if args.late && !schedules.is_empty() {
@@ -79,9 +79,8 @@ pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit
         DataFormat::Human if let Some(other) = other => shell.note(&format!(
             "the cluster runs nothing in this environment, but in `{other}`"
         )),
-        DataFormat::Human => shell.note(
-            "the cluster runs nothing that you may see; `runi apply` in a workspace changes that",
-        ),
+        DataFormat::Human => shell
+            .note("no deployed scenarios are visible to you; deploy a workspace with `runi apply`"),
     }
     Ok(Exit::Ok)
 }

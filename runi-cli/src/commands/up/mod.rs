@@ -53,11 +53,10 @@ impl From<BarnError> for CommandError {
 
 pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     if args.listen.ip().is_unspecified() && args.address.is_none() {
-        return Err(CommandError::usage(format!(
-            "`{}` stands for all addresses of this machine",
-            args.listen
-        ))
-        .hint("`--address HOST` says under which one other machines reach it"));
+        return Err(
+            CommandError::usage(format!("`{}` is a wildcard address", args.listen))
+                .hint("set the address to advertise to other nodes with `--address HOST`"),
+        );
     }
     let growth = args.autoscale.growth()?;
     let machine = &args.machine;
@@ -90,7 +89,7 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
             login(&server, shell).await;
         }
         if server.is_new() {
-            shell.status(Tone::Note, "Founded", "a cluster on this machine; to join another one, use `--join`");
+            shell.status(Tone::Note, "Founded", "a new cluster; to join an existing one, use `--join`");
         }
         shell.status(Tone::Good, "Ready", &format!("`{}` at https://{}", server.name(), server.address()));
         shell.status(Tone::Note, "Using", &format!("`{}` for the state", directory.display()));
@@ -105,7 +104,7 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
             () = report_disk(&server, shell) => {}
             () = telemetry::report_drops(&exports, shell) => {}
             failure = server.failure() => {
-                let error = CommandError::environment(format!("this member cannot go on: {failure}"));
+                let error = CommandError::environment(format!("this server cannot continue: {failure}"));
                 return Err(error.hint(format!("make sure that `{}` has free space, and start it again", directory.display())));
             }
         }
@@ -127,11 +126,9 @@ fn builder(agent: Arc<Agent>) -> Build {
 async fn report_disk(server: &Server, shell: &Shell) {
     let mut is_full = server.is_full();
     while is_full.wait_for(|is_full| *is_full).await.is_ok() {
-        shell.warn(
-            "the disk is full; this member stores no changes until more than 100 MB are free",
-        );
+        shell.warn("the disk is full; this server rejects writes until more than 100 MB are free");
         if is_full.wait_for(|is_full| !is_full).await.is_ok() {
-            shell.note("this member stores changes again");
+            shell.note("this server accepts writes again");
         }
     }
 }
@@ -167,7 +164,7 @@ async fn check_login(server: &Server, shell: &Shell) {
             Ok(()) => shell.status(
                 Tone::Note,
                 "Replaced",
-                "your credentials, which were not valid any more",
+                "your credentials, which were no longer valid",
             ),
             Err(error) => shell.warn(&format!(
                 "you are not logged in: {}; the next `runi up` tries again",

@@ -26,7 +26,7 @@ pub(super) fn check_environment(workspace: &Workspace) -> Result<(), CommandErro
     }
     let name = &environment.name;
     Err(CommandError::usage(format!("each edit would replace outputs of the environment `{name}`, which may be production"))
-        .hint(format!("use an environment with a place of its own: `base = \"{name}\"` and `outputs = \"dev/me\"` in Runi.toml"))
+        .hint(format!("use an environment with its own output location: `base = \"{name}\"` and `outputs = \"dev/me\"` in Runi.toml"))
         .hint("or add `--yes`, if each edit should do this"))
 }
 
@@ -61,7 +61,7 @@ pub(super) fn obstacle(
                 || path.split('/').any(|name| name == ".."))
     })?;
     Some(format!(
-        "`{slug}`: it {verb} a place outside of the workspace; `--yes` allows this"
+        "`{slug}`: it {verb} a location outside the workspace; `--yes` allows this"
     ))
 }
 
@@ -85,7 +85,7 @@ pub(super) fn run(
         return Err(CommandError::problems(
             "something else has changed the outputs of a run that was killed",
         )
-        .hint("look at them; the next edit overwrites them"));
+        .hint("review them; the next edit overwrites them"));
     }
     options.project.clone_from(&workspace.manifest().name);
     options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));

@@ -411,7 +411,7 @@ fn an_erasure_comes_after_older_replays_and_only_those_who_may_erase_cancel_it()
         "{text}"
     );
     assert!(
-        space.table("out/all").len() == 1 && !text.contains("no place has this value"),
+        space.table("out/all").len() == 1 && !text.contains("no location has this value"),
         "{text}"
     );
 }

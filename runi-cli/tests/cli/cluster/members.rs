@@ -376,7 +376,7 @@ fn without_a_cluster_commands_say_how_to_start_one() {
     let home = tempfile::tempdir().unwrap();
     let output = runi(home.path()).args(["runs", "ps"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
-    assert!(errors(&output).contains("`runi up` starts one"));
+    assert!(errors(&output).contains("`runi up` to start a local cluster"));
 }
 
 #[test]

@@ -412,7 +412,7 @@ fn a_backfill_has_a_run_for_each_day_and_readers_follow() {
         root,
         &["runs", "ps", "--schedules"],
         0,
-        "no scenario that you may see",
+        "no scenario visible to you",
     );
     cluster.expect(
         "eve",

@@ -65,7 +65,7 @@ fn check_new(name: &str, global: &Global) -> Result<(), CommandError> {
     let is_part_of_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || !name.chars().all(is_part_of_name) {
         return Err(
-            CommandError::usage(format!("`{name}` is not a name for a key"))
+            CommandError::usage(format!("`{name}` is not a valid key name"))
                 .hint("use letters, digits, `-` and `_`"),
         );
     }

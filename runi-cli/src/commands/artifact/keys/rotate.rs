@@ -74,7 +74,7 @@ pub(super) fn exec(
         Tone::Good,
         "Rotated",
         &format!(
-            "the key `{}`; the old one is now `{kept}` and ends on {until}",
+            "the key `{}`; the old one is now `{kept}` and expires on {until}",
             args.name
         ),
     );

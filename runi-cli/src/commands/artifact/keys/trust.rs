@@ -58,7 +58,7 @@ pub(super) fn exec(
         .find(|(_, key)| key.owner == owner)
     {
         return Err(
-            CommandError::usage(format!("`Runi.toml` has this key already, as `{name}`"))
+            CommandError::usage(format!("`Runi.toml` already has this key, as `{name}`"))
                 .hint("`runi artifact keys list` shows whether it is valid"),
         );
     }

@@ -159,7 +159,7 @@ fn add_account(
     let out = global.directory().join(&args.out);
     if out.exists() {
         return Err(
-            CommandError::usage(format!("`{}` exists already", out.display()))
+            CommandError::usage(format!("`{}` already exists", out.display()))
                 .hint("choose another name for `--out`"),
         );
     }
@@ -224,7 +224,7 @@ fn remove_provider(args: &TrustArgs, cluster: &Cluster, shell: &Shell) -> Result
     shell.status(
         Tone::Good,
         "Removed",
-        &format!("`{}`, and the accounts that it has confirmed", args.issuer),
+        &format!("`{}` and its accounts", args.issuer),
     );
     Ok(())
 }

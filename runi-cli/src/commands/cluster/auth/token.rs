@@ -62,7 +62,7 @@ pub(crate) fn create(
         .map(|out| (global.directory().join(out), SigningKey::generate()));
     if let Some((out, _)) = out.as_ref().filter(|(out, _)| out.exists()) {
         return Err(
-            CommandError::usage(format!("`{}` exists already", out.display()))
+            CommandError::usage(format!("`{}` already exists", out.display()))
                 .hint("choose another name for `--out`"),
         );
     }

@@ -107,7 +107,7 @@ impl GitopsCommand {
                     Tone::Good,
                     "Removed",
                     &format!(
-                        "`{}` of {}; what was applied goes on",
+                        "`{}` of {}; its deployment keeps running",
                         removed.branch, removed.url
                     ),
                 );
@@ -160,7 +160,7 @@ fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandEr
         "Following",
         &format!("`{branch}` of {url} for `{workspace}` in `{environment}`, as `{account}`"),
     );
-    shell.help("`runi cluster gitops list` shows how far the cluster is");
+    shell.help("`runi cluster gitops list` shows the sync status");
     Ok(Exit::Ok)
 }
 
@@ -265,7 +265,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
             .into_iter()
             .find(|now| now.id == asked.id);
         let progress = now
-            .ok_or_else(|| CommandError::problems("somebody has removed the repository"))?
+            .ok_or_else(|| CommandError::problems("the repository was removed during the sync"))?
             .progress
             .unwrap_or_default();
         if progress.answered >= asked.requests {
@@ -284,7 +284,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
             Tone::Bad,
             "Stopped",
             &format!(
-                "before the commit {}; the cluster runs what it ran before",
+                "before the commit {}; the current deployment is unchanged",
                 short(&progress.head)
             ),
         );
