@@ -14,7 +14,7 @@ use crate::sql::{CompiledExpr, DataFusionEngine, Evaluation};
 use arrow::datatypes::SchemaRef;
 use runi_model::ir::{NodeId, SourceNode};
 use runi_model::sql::Bindings;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -24,7 +24,10 @@ pub(crate) struct RunContext {
     pub(crate) run_id: String,
     pub(crate) scenario: String,
     pub(crate) project: String,
-    pub(crate) rerun: super::Rerun,
+    /// The sinks that add rows even if an earlier run has added them.
+    pub(crate) again: BTreeSet<String>,
+    /// See [`Rerun::is_requested`](super::Rerun::is_requested).
+    pub(crate) anew: bool,
     /// `None` unless a source has `since=`.
     pub(crate) start: Option<Start>,
     /// `None` unless the run is a batch of a stream.

@@ -65,7 +65,7 @@ pub(crate) fn open_sinks(
             &context.interrupt,
         );
         let spec = SinkSpec {
-            again: context.rerun.forces(&pipeline.slug, &sink.name),
+            again: context.again.contains(&sink.name),
             claims: context.claims.clone(),
             ..spec
         };
@@ -236,7 +236,7 @@ pub(crate) fn finish(
     batch.position = context.start.as_ref().map(change).transpose()?;
     record.batch.clone_from(&batch.identity);
     let mut outputs: Vec<_> = staged.into_iter().chain(quarantined).collect();
-    if has_previous && !context.rerun.is_requested() {
+    if has_previous && !context.anew {
         outputs = without_repeated(outputs, pipeline, context, record)?;
     }
     publish(

@@ -102,7 +102,7 @@ pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> Batch 
     Batch {
         series: series(&context.project, pipeline),
         is_only: pipeline.during.is_some(),
-        is_anew: context.rerun.is_requested() && (pipeline.during.is_some() || reads_itself),
+        is_anew: context.anew && (pipeline.during.is_some() || reads_itself),
         reads_itself,
         mask_keys: hashed
             .filter_map(|sink| {

@@ -83,12 +83,14 @@ impl Rerun {
         matches!(self, Self::All(_))
     }
 
-    pub(crate) fn forces(&self, slug: &str, sink: &str) -> bool {
+    pub(crate) fn forced_sinks(&self, scenario: &str) -> BTreeSet<String> {
         match self {
-            Self::No | Self::Intervals => false,
-            Self::Sinks(sinks) | Self::All(sinks) => {
-                sinks.contains(&(slug.to_owned(), sink.to_owned()))
-            }
+            Self::No | Self::Intervals => BTreeSet::new(),
+            Self::Sinks(sinks) | Self::All(sinks) => sinks
+                .iter()
+                .filter(|(slug, _)| slug == scenario)
+                .map(|(_, sink)| sink.clone())
+                .collect(),
         }
     }
 }
