@@ -55,13 +55,19 @@ fn a_component_needs_its_feature_to_run_but_not_to_be_checked() {
 fn keyless_signing_and_verification_need_their_feature() {
     let identity = "https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main";
     let space = Space::orders();
-    space.runi(&["keys", "trust", "ci", identity]).exits(0);
+    space
+        .runi(&["artifact", "keys", "trust", "ci", identity])
+        .exits(0);
     let space = space.committed();
     space.runi(&["build"]).exits(0);
 
-    assert_needs("keyless", false, space.runi(&["sign", "--key", "ci"]));
+    assert_needs(
+        "keyless",
+        false,
+        space.runi(&["artifact", "sign", "--key", "ci"]),
+    );
     space
-        .runi(&["verify"])
+        .runi(&["artifact", "verify"])
         .exits(1)
         .stdout_has(&["--features keyless"]);
 }

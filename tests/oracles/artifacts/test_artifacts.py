@@ -50,12 +50,12 @@ class Artifact:
             )
         )
         (self.workspace / ".gitignore").write_text(".runi/\nout/\nregistry/\n")
-        self.runi("keys", "generate", "release")
+        self.runi("artifact", "keys", "generate", "release")
         Workspace(runi, self.workspace).commit()
-        self.runi("sign")
+        self.runi("artifact", "sign")
         self.runi("publish", "--to", "registry")
         self.layout = self.workspace / "registry/orders"
-        keys = json.loads(self.runi("keys", "list", "--format", "json"))
+        keys = json.loads(self.runi("artifact", "keys", "list", "--format", "json"))
         self.public = keys["release"]["public"]
         self.index = json.loads((self.layout / "index.json").read_text())
 
@@ -231,7 +231,7 @@ def test_openssl_reads_the_private_key(artifact):
 
 
 def test_validators_accept_the_sboms(artifact):
-    cyclonedx = artifact.runi("sbom", "export")
+    cyclonedx = artifact.runi("artifact", "sbom", "export")
     validator = JsonStrictValidator(SchemaVersion.V1_6)
     assert validator.validate_str(cyclonedx) is None, validator.validate_str(cyclonedx)
     assert (
@@ -241,7 +241,7 @@ def test_validators_accept_the_sboms(artifact):
         is not None
     )
     spdx = artifact.directory / "sbom.spdx.json"
-    spdx.write_text(artifact.runi("sbom", "export", "--format", "spdx"))
+    spdx.write_text(artifact.runi("artifact", "sbom", "export", "--format", "spdx"))
     programs = Path(sys.executable).parent
     done = run(programs / "pyspdxtools", "-i", spdx)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -281,14 +281,14 @@ def test_skopeo_copies_the_artifact(artifact):
         f"oci-archive:{packed}:1.0.0",
     )
     assert done.returncode == 0, done.stderr
-    assert "orders 1.0.0" in artifact.runi("inspect", packed)
+    assert "orders 1.0.0" in artifact.runi("artifact", "inspect", packed)
 
 
 def test_a_real_registry_keeps_everything(artifact):
     require("skopeo")
     with registry(artifact.directory) as host:
         artifact.runi("publish", "--to", f"oci://{host}/acme")
-        artifact.runi("verify", f"oci://{host}/acme/orders:1.0.0")
+        artifact.runi("artifact", "verify", f"oci://{host}/acme/orders:1.0.0")
         manifest = succeed(
             "skopeo",
             "inspect",
@@ -343,7 +343,7 @@ def test_each_kind_of_login_works_with_tls(artifact):
         }
         publish, verify = (
             ["publish", "--to", f"oci://{host}/acme"],
-            ["verify", f"oci://{host}/acme/orders"],
+            ["artifact", "verify", f"oci://{host}/acme/orders"],
         )
         for command, config, variables, problem in (
             (publish, {}, {}, "docker login"),
@@ -397,11 +397,17 @@ def test_a_key_of_openssl_signs_from_a_variable(artifact):
     variable = {"RUNI_SIGNING_KEY": key.read_text()}
     assert (
         "E1104"
-        in artifact.try_runi("-C", workspace, "sign", environment=variable).stderr
+        in artifact.try_runi(
+            "-C", workspace, "artifact", "sign", environment=variable
+        ).stderr
     )
-    artifact.runi("-C", workspace, "keys", "trust", "ci", public)
-    artifact.runi("-C", workspace, "sign", "registry/orders", environment=variable)
-    assert "`ci`" in artifact.runi("-C", workspace, "verify", "registry/orders")
+    artifact.runi("-C", workspace, "artifact", "keys", "trust", "ci", public)
+    artifact.runi(
+        "-C", workspace, "artifact", "sign", "registry/orders", environment=variable
+    )
+    assert "`ci`" in artifact.runi(
+        "-C", workspace, "artifact", "verify", "registry/orders"
+    )
 
 
 def test_another_user_at_another_time_builds_the_same_bytes(artifact):
@@ -507,9 +513,12 @@ def test_a_workflow_signs_with_its_identity(artifact, node_modules):
 
         trust(identity + "tags/*")
         artifact.runi(
-            "sign", "registry/orders:1.0.0", environment=ci(workflow + "tags/v1")
+            "artifact",
+            "sign",
+            "registry/orders:1.0.0",
+            environment=ci(workflow + "tags/v1"),
         )
-        artifact.runi("verify", "registry/orders:1.0.0")
+        artifact.runi("artifact", "verify", "registry/orders:1.0.0")
         bundles = [
             bundle
             for bundle in artifact.bundles()
@@ -529,7 +538,12 @@ def test_a_workflow_signs_with_its_identity(artifact, node_modules):
             ci(workflow + "tags/v1?repository=evil/orders"),
         ):
             done = artifact.try_runi(
-                "sign", "registry/orders:1.0.0", "--key", "ci", environment=environment
+                "artifact",
+                "sign",
+                "registry/orders:1.0.0",
+                "--key",
+                "ci",
+                environment=environment,
             )
             assert done.returncode == 4 and "E1104" in done.stderr, done.stderr
         for other, more in (
@@ -543,7 +557,7 @@ def test_a_workflow_signs_with_its_identity(artifact, node_modules):
             ),
         ):
             trust(other, more)
-            done = artifact.try_runi("verify", "registry/orders:1.0.0")
+            done = artifact.try_runi("artifact", "verify", "registry/orders:1.0.0")
             assert done.returncode == 1 and "E1103" in done.stderr, (
                 other,
                 more,
@@ -553,7 +567,10 @@ def test_a_workflow_signs_with_its_identity(artifact, node_modules):
         manifest.write_text(
             manifest.read_text().replace("revoked", "#").split("[sigstore]")[0]
         )
-        assert artifact.try_runi("verify", "registry/orders:1.0.0").returncode == 1
+        assert (
+            artifact.try_runi("artifact", "verify", "registry/orders:1.0.0").returncode
+            == 1
+        )
     finally:
         server.kill()
 
@@ -565,8 +582,8 @@ def test_nothing_needs_the_network(artifact):
         pytest.skip("this machine has no network namespaces")
     for arguments in (
         ["build"],
-        ["sign"],
-        ["verify"],
+        ["artifact", "sign"],
+        ["artifact", "verify"],
         ["publish", "--to", "registry"],
         ["run", "--artifact", "registry/orders"],
     ):

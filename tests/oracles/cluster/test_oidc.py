@@ -94,5 +94,5 @@ def test_login_refresh_and_revocation(runi, admin, issuer, tmp_path, flow):
     )
 
     assert issuer in admin.stdout("auth", "list")
-    admin.run("auth", "trust", "--undo", issuer)
+    admin.run("cluster", "auth", "trust", "--undo", issuer)
     ada.run("cluster", "status", exit=4)

@@ -335,7 +335,7 @@ def test_intervals(workspace):
     shutil.rmtree(workspace.root / ".runi")
     workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
     workspace.expect("select id from orders", ["1", "1"])
-    workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--again")
+    workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--rerun")
     workspace.expect("select id from orders order by id", ["1", "2"])
     # A table with a new name gets no day twice, and loses none, also after it has got a new day.
     workspace.expect("alter table orders rename to renamed", [])
@@ -354,7 +354,7 @@ def test_intervals(workspace):
     workspace.write("in/2026-01-03.csv", "id,amount,shop\n3,7,9\n")
     wider = contract("Order", "id int64 @required; amount int64; shop int64 @required")
     workspace.write_all(files(wider, scenario("Load", source, text)))
-    day = ["run", "--start", "2026-01-03", "--end", "2026-01-03", "--again"]
+    day = ["run", "--start", "2026-01-03", "--end", "2026-01-03", "--rerun"]
     workspace.fails("`shop` must not be null", *day)
     workspace.expect("delete from renamed", [])
     workspace.run(*day)
@@ -377,7 +377,7 @@ def test_swapped_tables(workspace):
             f"2026-01-0{day}",
             "--end",
             f"2026-01-0{day}",
-            "--again",
+            "--rerun",
         )
 
     workspace.run(*load("orders", 1))
@@ -609,9 +609,9 @@ def test_erasure(workspace, tmp_path):
         "create table people (id varchar(9) collate utf8mb4_general_ci, amount bigint)",
     )
     workspace.run("run")
-    workspace.run("erase", "Person.id=Annabel", exit=None)
+    workspace.run("privacy", "erase", "Person.id=Annabel", exit=None)
     workspace.expect("select count(*) from people", ["3"])
-    workspace.run("erase", "Person.id=Annabel", "--yes", exit=None)
+    workspace.run("privacy", "erase", "Person.id=Annabel", "--yes", exit=None)
     workspace.expect("select id from people order by amount", ["ANNABEL", "Bob"])
     assert b"Annabel" not in (tmp_path / "shop.db").read_bytes()
     workspace.expect("select row_count from runi_loads", ["2"])

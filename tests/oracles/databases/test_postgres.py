@@ -634,7 +634,7 @@ Scenario: Load a day
             f"2026-01-{day:02}",
             "--end",
             f"2026-01-{day:02}",
-            "--again",
+            "--rerun",
             "--format",
             "json",
         )

@@ -140,7 +140,7 @@ def test_first_loads(workspace):
             "in.csv": "id,amount\n1,5\n2,6\n",
         }
         workspace.write_all(files)
-        workspace.run("run", "--again")
+        workspace.run("run", "--rerun")
         facts = "relacl is not null, obj_description(oid) is null, (select count(*) from pg_attribute where attrelid = oid and attnum > 0)"
         assert (
             sql(f"select {facts} from pg_class where oid = 'tests.orders'::regclass")
@@ -198,7 +198,7 @@ def test_views_rules_triggers_and_policies(workspace, postgres):
     )
     for definition, table, expected in cases:
         sql(f"drop schema if exists tests cascade; create schema tests; {definition}")
-        workspace.run("run", "--again")
+        workspace.run("run", "--rerun")
         assert sql(f"table tests.{table}") == expected, definition
     sql(
         f"drop schema tests cascade; create schema tests; {plain}; create role limited login password '{postgres.password}'; "
@@ -209,7 +209,7 @@ def test_views_rules_triggers_and_policies(workspace, postgres):
         "Runi.toml",
         workspace.read("Runi.toml").replace(f"//{os.environ['PGUSER']}@", "//limited@"),
     )
-    workspace.run("run", "--again")
+    workspace.run("run", "--rerun")
     workspace.write("in.csv", "id,amount\n2,50\n")
     assert "row-level security" in workspace.run("run", exit=4)
     assert sql("table tests.orders") == "1|5"

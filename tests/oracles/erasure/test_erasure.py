@@ -172,7 +172,7 @@ def test_nothing_remains(workspace, s3, tmp_path):
             ),
         )
 
-    workspace.run("erase", f"Customer.email={EMAIL}", "--yes")
+    workspace.run("privacy", "erase", f"Customer.email={EMAIL}", "--yes")
     after = all_rows(s3, tmp_path)
     for name, rows in before.items():
         assert any(map(is_hers, rows)) and after[name] == [
@@ -187,7 +187,7 @@ def test_nothing_remains(workspace, s3, tmp_path):
     ]
 
     workspace.write("in/2026-01-02.jsonl", orders([3]))
-    workspace.run("run", "orders", *DAYS, "--again")
+    workspace.run("run", "orders", *DAYS, "--rerun")
     assert sorted(delta(tmp_path / "out/orders")["customer"].to_pylist()) == [1, 2, 3]
     assert sql("select customer from erasure.orders order by 1").split() == [
         "1",

@@ -341,7 +341,7 @@ def test_daily_intervals(start_month):
         month.loads.append({today: rows})
         for day, rows in corrections:
             month.write(f"in/{date(day)}.csv", csv(rows))
-            month.run("run", "--start", date(day), "--end", date(day), "--again")
+            month.run("run", "--start", date(day), "--end", date(day), "--rerun")
             month.loads.append({day: rows})
     month.compare(kept="from inputs qualify load = max(load) over (partition by file)")
 

@@ -626,12 +626,12 @@ def test_streams_in_a_cluster(kafka):
         assert [row["_offset"] for row in rows] == list(range(count))
 
     with Workspace(kafka.runi, kafka.root, env=variables).cluster():
-        runi("secret", "set", "shop/password", given=PASSWORD)
+        runi("cluster", "secret", "set", "shop/password", given=PASSWORD)
         runi("apply", "--wait")
         assert [row["_offset"] for row in kafka.table("closed", "_offset")] == [2, 4, 9]
         kafka.send("followed", "{}")
         expect_rows(3)
-        runi("trigger", "bus", "--wait")
+        runi("runs", "trigger", "bus", "--wait")
         kafka.send("followed", "{}")
         expect_rows(4)
         assert len(kafka.receive("copied", 4)) == 4

@@ -382,7 +382,7 @@ def test_erasure_in_an_emulator(runi, fakesnow, tmp_path):
     workspace.write("in.csv", "userId,amount\nAnnabel,1\nANNABEL,2\n")
     with TURN:
         workspace.run("run")
-        workspace.run("erase", "Person.userId=Annabel", "--yes", exit=None)
+        workspace.run("privacy", "erase", "Person.userId=Annabel", "--yes", exit=None)
     workspace.expect('select userid from "PEOPLE\\"', [("ANNABEL",)])
     workspace.expect(
         "select target, row_count from runi_loads", [("public.people\\", 1)]

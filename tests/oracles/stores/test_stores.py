@@ -625,15 +625,17 @@ def test_cluster_credentials(runi, bucket, tmp_path):
         )
         role = "arn:aws:iam::123456789012:role/runi"
         workspace.write("Runi.toml", common + static)
-        assert "runi secret set stores/key" in workspace.run("apply", "--wait", exit=1)
+        assert "runi cluster secret set stores/key" in workspace.run(
+            "apply", "--wait", exit=1
+        )
         subprocess.run(
-            [runi, "secret", "set", "stores/key"],
+            [runi, "cluster", "secret", "set", "stores/key"],
             input="b",
             text=True,
             check=True,
             env=os.environ | workspace.env,
         )
-        workspace.run("trigger", "--wait")
+        workspace.run("runs", "trigger", "--wait")
         bucket.client.delete_object(Bucket="bucket", Key="data/rows.csv")
         workspace.write(
             "Runi.toml",

@@ -396,6 +396,7 @@ def member(trades, servers, tmp_path):
     )
     eventually("the cluster", lambda: "Ready" in log.read_text())
     trades.run(
+        "cluster",
         "cost",
         "set-prices",
         "--currency",
@@ -426,7 +427,7 @@ def lineage_schemas(tmp_path):
 
 def fail_a_run(trades):
     (trades.root / "data/trades.jsonl").unlink()
-    trades.run("trigger", "--wait", code=1)
+    trades.run("runs", "trigger", "--wait", code=1)
 
 
 def test_alert_rules():
@@ -469,7 +470,7 @@ def test_local_runs_send_traces_logs_and_metrics(trades, servers, tmp_path):
 def test_cluster_runs_are_traced(trades, member):
     run = next(
         one["lastRun"]["id"]
-        for one in json.loads(trades.run("ps", "--format", "json"))
+        for one in json.loads(trades.run("runs", "ps", "--format", "json"))
         if one["name"] == SCENARIO
     )
     trades.check_run(run, run.replace("-", ""))
@@ -490,7 +491,14 @@ def test_lineage_events_are_valid(trades, member, lineage_schemas):
 def test_prometheus_serves_the_dashboard_and_alerts(trades, member, servers, tmp_path):
     fail_a_run(trades)
     settings = shutil.copytree(MONITORING, tmp_path / "prometheus")
-    trades.run("auth", "add", "prometheus", "--out", str(settings / "prometheus.json"))
+    trades.run(
+        "cluster",
+        "auth",
+        "add",
+        "prometheus",
+        "--out",
+        str(settings / "prometheus.json"),
+    )
     account = json.loads((settings / "prometheus.json").read_text())
     (settings / "runi-token").write_text(account["token"])
     (settings / "authority.pem").write_text(account["authority"])
@@ -537,7 +545,7 @@ def test_prometheus_serves_the_dashboard_and_alerts(trades, member, servers, tmp
 
 def test_cost_reports_are_valid_focus(trades, member, tmp_path):
     fail_a_run(trades)
-    period = ["cost", "--from", "2020-01-01"]
+    period = ["cluster", "cost", "--from", "2020-01-01"]
     total = sum(
         line["cost"]
         for line in json.loads(trades.run(*period, "--format", "json"))["lines"]
