@@ -3,7 +3,7 @@
 //! The table remembers that batch by the names of the workspace, the environment, the scenario and the sink, and by the data that the
 //! scenario has read. If one of them changes, the next run adds rows that the table may already have.
 
-use super::change::{Change, Item};
+use super::change::{ChangedItem, ItemChange};
 use super::impact::data_path::DataPath;
 use super::text::{base_name, listed};
 use runi_model::compatibility::rules::P005;
@@ -13,18 +13,18 @@ use std::collections::BTreeSet;
 
 /// The plans of one version.
 #[derive(Clone, Copy)]
-pub(super) struct Version<'p> {
+pub(super) struct VersionPlans<'p> {
     /// The name of the workspace.
     pub(super) workspace: &'p str,
     pub(super) plans: &'p [Pipeline],
 }
 
 /// A sink that appends, and its scenario.
-type Appending<'p> = (&'p Pipeline, &'p SinkNode);
+type AppendSink<'p> = (&'p Pipeline, &'p SinkNode);
 
 /// The changes for the sinks of a new plan.
-pub(super) fn forgotten([old, new]: [Version<'_>; 2], plan: &Pipeline) -> Vec<Change> {
-    let item = Item::scenario(&plan.scenario);
+pub(super) fn forgotten([old, new]: [VersionPlans<'_>; 2], plan: &Pipeline) -> Vec<ItemChange> {
+    let item = ChangedItem::scenario(&plan.scenario);
     let sinks = plan
         .sinks
         .iter()
@@ -37,7 +37,7 @@ pub(super) fn forgotten([old, new]: [Version<'_>; 2], plan: &Pipeline) -> Vec<Ch
             "the next run can add rows to `{path}` that the sink `{name}` has already added: {}",
             reasons.join("; ")
         );
-        (!reasons.is_empty()).then(|| Change::new(&P005, &item, name, message))
+        (!reasons.is_empty()).then(|| ItemChange::new(&P005, &item, name, message))
     };
     sinks.filter_map(change).collect()
 }
@@ -45,8 +45,8 @@ pub(super) fn forgotten([old, new]: [Version<'_>; 2], plan: &Pipeline) -> Vec<Ch
 /// The sink of the old version that has appended to the same table: the one of the same name, or else one that no longer exists.
 fn earlier_sink<'p>(
     [old, new]: [&'p [Pipeline]; 2],
-    wanted: Appending<'_>,
-) -> Option<Appending<'p>> {
+    wanted: AppendSink<'_>,
+) -> Option<AppendSink<'p>> {
     let appending = |plans: &'p [Pipeline]| {
         let sinks = plans
             .iter()
@@ -57,11 +57,11 @@ fn earlier_sink<'p>(
             })
             .collect::<Vec<_>>()
     };
-    let is_same = |one: Appending<'_>, other: Appending<'_>| {
+    let is_same = |one: AppendSink<'_>, other: AppendSink<'_>| {
         one.0.slug == other.0.slug && one.1.name == other.1.name
     };
     let (old, new) = (appending(old), appending(new));
-    let is_gone = |sink: &&Appending<'_>| !new.iter().any(|other| is_same(*other, **sink));
+    let is_gone = |sink: &&AppendSink<'_>| !new.iter().any(|other| is_same(*other, **sink));
     old.iter()
         .find(|sink| is_same(**sink, wanted))
         .or_else(|| old.iter().find(is_gone))
@@ -70,9 +70,9 @@ fn earlier_sink<'p>(
 
 /// The parts of the identity that differ, as phrases.
 fn reasons(
-    [old, new]: [Version<'_>; 2],
-    (old_plan, old_sink): Appending<'_>,
-    (plan, sink): Appending<'_>,
+    [old, new]: [VersionPlans<'_>; 2],
+    (old_plan, old_sink): AppendSink<'_>,
+    (plan, sink): AppendSink<'_>,
 ) -> Vec<String> {
     let interval = |plan: &Pipeline| plan.interval.map_or("unset", IntervalUnit::as_str);
     let names = [

@@ -20,13 +20,13 @@ pub enum ItemKind {
 
 /// The changed item. It has no path, because files may move.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-pub struct Item {
+pub struct ChangedItem {
     pub kind: ItemKind,
     /// For a reusable step with its version, such as `Tax@2`.
     pub name: String,
 }
 
-impl Item {
+impl ChangedItem {
     pub(crate) fn contract(name: &str) -> Self {
         Self {
             kind: ItemKind::Contract,
@@ -64,9 +64,9 @@ pub struct FileSpan {
 
 /// One difference, under the compatibility rule that covers it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Change {
+pub struct ItemChange {
     pub rule: &'static Rule,
-    pub item: Item,
+    pub item: ChangedItem,
     /// The changed part of the item: a field (`price`, `legs.id`), a step or a sink. Empty for the item as a whole.
     pub part: String,
     /// One sentence without a full stop that contains both values: "`price` is now `int32`, was `int64`".
@@ -82,12 +82,12 @@ pub struct Change {
     pub columns: Vec<String>,
 }
 
-impl Change {
+impl ItemChange {
     /// A change with the rule's verdicts and without locations.
     #[must_use]
     pub fn new(
         rule: &'static Rule,
-        item: &Item,
+        item: &ChangedItem,
         part: impl Into<String>,
         message: impl Into<String>,
     ) -> Self {

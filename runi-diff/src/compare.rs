@@ -3,26 +3,26 @@
 mod draft;
 mod judge_draft;
 
-use super::change::{Change, ItemKind};
+use super::change::{ItemChange, ItemKind};
 use super::context;
 use super::contract::MakeEngine;
 use super::drift::is_reported as is_mismatch_reported;
 use super::duplicates::exclude_duplicates;
-use super::environments::{Effects, effects_of_files, effects_of_settings};
+use super::environments::{EnvironmentEffects, effects_of_files, effects_of_settings};
 use super::finding::Finding;
 use super::goldens;
 use super::impact::{ImpactIndex, has_impact};
-use super::other_workspaces::Search;
-use super::plans::{IN_NEW_VERSION, IN_OLD_VERSION, Plans, plan_both};
+use super::other_workspaces::WorkspaceSearch;
+use super::plans::{ComparedPlans, IN_NEW_VERSION, IN_OLD_VERSION, plan_both};
 use super::policy;
 use super::report::Diff;
 use super::request::{Pair, RequestError};
 use super::scenario_change::ScenarioChange;
-use super::selection::Seeds;
+use super::selection::SelectionSeeds;
 use super::side::ParsedFiles;
 use super::text::is_part_of;
 use crate::git::{CodeOwners, Repository};
-use draft::{Draft, add_scenario_changes};
+use draft::{DraftItemDiff, add_scenario_changes};
 use judge_draft::DraftJudge;
 use runi_lang::workspace::manifest;
 use runi_model::compatibility::rules::{F001, I001, P004, R001, W003, W011};
@@ -75,7 +75,7 @@ pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, Reques
 
     let mut drafts = draft::contracts(&before, &after, pair.settings(), make_engine);
     let mut seeds = seeds(&drafts, &before, &after);
-    let Effects {
+    let EnvironmentEffects {
         changes: effects,
         errors: effect_errors,
         error_texts,
@@ -88,7 +88,7 @@ pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, Reques
             .map(|(path, _)| path.to_string()),
     );
     let (mut plans, elsewhere) = match seeds.is_empty() {
-        true => (Plans::default(), Effects::default()),
+        true => (ComparedPlans::default(), EnvironmentEffects::default()),
         false => (
             plan_both(pair, &seeds, [&before, &after], make_engine)?,
             effects_of_files(pair, &seeds, make_engine)?,
@@ -123,7 +123,7 @@ pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, Reques
     }
     drafts.extend(draft::settings(pair, &mut diff));
 
-    let owners = if drafts.iter().any(Draft::has_accepts) {
+    let owners = if drafts.iter().any(DraftItemDiff::has_accepts) {
         policy::code_owners(pair)?
     } else {
         CodeOwners::default()
@@ -203,7 +203,7 @@ fn problems(pair: &Pair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagn
 }
 
 /// Adds the errors that environments cause, unless the file already has an error or a finding about the same place.
-fn add_errors(plans: &mut Plans, errors: Vec<Diagnostic>, after: &ParsedFiles) {
+fn add_errors(plans: &mut ComparedPlans, errors: Vec<Diagnostic>, after: &ParsedFiles) {
     let is_known = |error: &Diagnostic| {
         let path = error.place.path.as_str();
         after.broken.contains(path)
@@ -218,8 +218,8 @@ fn add_errors(plans: &mut Plans, errors: Vec<Diagnostic>, after: &ParsedFiles) {
 }
 
 /// The names and files to start from when searching for affected features.
-fn seeds(drafts: &[Draft], before: &ParsedFiles, after: &ParsedFiles) -> Seeds {
-    let mut seeds = Seeds::default();
+fn seeds(drafts: &[DraftItemDiff], before: &ParsedFiles, after: &ParsedFiles) -> SelectionSeeds {
+    let mut seeds = SelectionSeeds::default();
     seeds.contracts.extend(
         drafts
             .iter()
@@ -228,7 +228,7 @@ fn seeds(drafts: &[Draft], before: &ParsedFiles, after: &ParsedFiles) -> Seeds {
     );
     seeds.names.clone_from(&seeds.contracts);
     let concerns_writers =
-        |change: &Change| change.rule.group == Group::Governance || change.rule.id == F001.id;
+        |change: &ItemChange| change.rule.group == Group::Governance || change.rule.id == F001.id;
     let have_writers = drafts
         .iter()
         .filter(|draft| draft.changes.iter().any(concerns_writers));
@@ -246,7 +246,7 @@ fn seeds(drafts: &[Draft], before: &ParsedFiles, after: &ParsedFiles) -> Seeds {
 }
 
 /// A new field is compatible if scenarios write all data that is read under the contract, and this data fits.
-fn settle_new_fields(drafts: &mut [Draft], plans: &[Pipeline]) {
+fn settle_new_fields(drafts: &mut [DraftItemDiff], plans: &[Pipeline]) {
     for draft in drafts
         .iter_mut()
         .filter(|draft| draft.item.kind == ItemKind::Contract)
@@ -264,14 +264,14 @@ fn settle_new_fields(drafts: &mut [Draft], plans: &[Pipeline]) {
 }
 
 /// Whether the drafts have the same change, or one that explains why a part of the scenario runs differently.
-fn is_reported(drafts: &[Draft], found: &ScenarioChange) -> bool {
+fn is_reported(drafts: &[DraftItemDiff], found: &ScenarioChange) -> bool {
     let ScenarioChange { change, uses, .. } = found;
-    let is_same = |other: &Change| other.rule.id == change.rule.id && other.part == change.part;
+    let is_same = |other: &ItemChange| other.rule.id == change.rule.id && other.part == change.part;
     // Nothing of a new part can have changed.
-    let is_new = |other: &Change| {
+    let is_new = |other: &ItemChange| {
         [R001.id, W003.id, W011.id].contains(&other.rule.id) && other.part == change.part
     };
-    let explains = |other: &Change| {
+    let explains = |other: &ItemChange| {
         change.rule.id == P004.id
             && has_impact(other)
             && (change.part.is_empty() || is_part_of(&other.part, &change.part))
@@ -292,8 +292,8 @@ fn is_reported(drafts: &[Draft], found: &ScenarioChange) -> bool {
 fn add_impact(
     diff: &mut Diff,
     pair: &Pair,
-    seeds: &Seeds,
-    plans: &mut Plans,
+    seeds: &SelectionSeeds,
+    plans: &mut ComparedPlans,
     [before, after]: [&ParsedFiles; 2],
     make_engine: MakeEngine<'_>,
 ) {
@@ -304,7 +304,7 @@ fn add_impact(
     let contracts: BTreeSet<String> = contracts.map(|item| item.item.name.clone()).collect();
     let repository = pair.repository.as_ref();
     let [base_files, head_files] = &pair.repository_files;
-    let old = Search {
+    let old = WorkspaceSearch {
         repository,
         side: &pair.base,
         files: base_files,
@@ -314,7 +314,7 @@ fn add_impact(
         broken: &before.broken,
         make_engine,
     };
-    let new = Search {
+    let new = WorkspaceSearch {
         side: &pair.head,
         files: head_files,
         version: IN_NEW_VERSION,
@@ -368,7 +368,7 @@ fn add_impact(
 ///
 /// Existing consumers are in the old plans. Only items that the old version does not have are looked up in the new plans. If a step has new
 /// requirements, its existing uses may no longer compile, so they are looked up in the old plans too.
-fn needs_new_plans(change: &Change) -> bool {
+fn needs_new_plans(change: &ItemChange) -> bool {
     let adds_requirements = change.item.kind == ItemKind::Step
         && change.rule.id != I001.id
         && (change.consumer.breaks() || change.producer.breaks());

@@ -3,8 +3,8 @@
 //!
 //! The texts of such a scenario do not show the change, so the compiled pipelines of both versions are compared.
 
-use super::change::{Change, Item};
-use super::feature::{Difference, differences};
+use super::change::{ChangedItem, ItemChange};
+use super::feature::{PipelineDifference, differences};
 use super::impact::data_path::DataPath;
 use super::plans::earlier_plan;
 use super::scenario_change::{ScenarioChange, find_part};
@@ -49,9 +49,9 @@ pub(super) fn changes(
 /// The change for a part that runs differently, and the reusable step that it uses.
 pub(super) fn runs_differently(
     plan: &Pipeline,
-    difference: Difference,
-) -> (Change, Option<String>) {
-    let Difference { part, uses, what } = difference;
+    difference: PipelineDifference,
+) -> (ItemChange, Option<String>) {
+    let PipelineDifference { part, uses, what } = difference;
     let message = match (&uses, part.is_empty()) {
         (Some(uses), _) => {
             format!("`{part}` now runs another definition of the step `{uses}`: {what}")
@@ -64,7 +64,7 @@ pub(super) fn runs_differently(
         }
     };
     (
-        Change::new(&P004, &Item::scenario(&plan.scenario), part, message),
+        ItemChange::new(&P004, &ChangedItem::scenario(&plan.scenario), part, message),
         uses,
     )
 }
@@ -74,7 +74,7 @@ pub(super) fn new_inputs(
     old: &Pipeline,
     new: &Pipeline,
     [old_plans, new_plans]: [&[Pipeline]; 2],
-) -> Vec<(Change, Option<String>)> {
+) -> Vec<(ItemChange, Option<String>)> {
     let mut changes = Vec::new();
     for (Node { name, .. }, source) in new.sources() {
         let is_same = |(other, old): (&Node, &SourceNode)| {
@@ -100,7 +100,7 @@ pub(super) fn new_inputs(
                 added.join(", and ")
             );
             changes.push((
-                Change::new(&P004, &Item::scenario(&new.scenario), name, message),
+                ItemChange::new(&P004, &ChangedItem::scenario(&new.scenario), name, message),
                 None,
             ));
         }

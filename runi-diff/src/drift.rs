@@ -3,10 +3,10 @@
 //! The compiler checks each sink against its contract, so this module only looks for new errors of that kind. They are reported at the
 //! sink, whether a scenario, a reusable step or the contract of a source caused them.
 
-use super::change::{Change, FileSpan, Item};
+use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::scenario_change::{ScenarioChange, find_sink, find_span};
 use super::side::ParsedFiles;
-use runi_lang::ast::{Scenario, StepUse};
+use runi_lang::ast::{ScenarioDef, StepUse};
 use runi_lang::check::is_never_null;
 use runi_lang::workspace::Workspace;
 use runi_model::compatibility::rules::P001;
@@ -17,7 +17,7 @@ use runi_model::name::slug;
 use std::collections::BTreeSet;
 
 /// A sink or step that does not match its contract.
-struct Mismatch {
+struct ContractMismatch {
     slug: String,
     scenario: String,
     /// The location of the sink or step.
@@ -30,7 +30,7 @@ struct Mismatch {
     message: String,
 }
 
-impl Mismatch {
+impl ContractMismatch {
     fn key(&self) -> (&str, &str, &str, &str) {
         (&self.slug, &self.part, &self.contract, &self.field)
     }
@@ -54,18 +54,18 @@ pub(super) fn new_mismatches(
         return Vec::new();
     }
     let old = before.map(mismatches).unwrap_or_default();
-    let known: BTreeSet<(&str, &str, &str, &str)> = old.iter().map(Mismatch::key).collect();
-    let is_new = |mismatch: &&Mismatch| {
+    let known: BTreeSet<(&str, &str, &str, &str)> = old.iter().map(ContractMismatch::key).collect();
+    let is_new = |mismatch: &&ContractMismatch| {
         !known.contains(&mismatch.key()) && is_field_unchanged(mismatch, parsed)
     };
-    let change = |mismatch: &Mismatch| {
-        let item = Item::scenario(&mismatch.scenario);
+    let change = |mismatch: &ContractMismatch| {
+        let item = ChangedItem::scenario(&mismatch.scenario);
         let kind = if mismatch.is_sink { "sink" } else { "step" };
         let message = format!(
             "the {kind} `{}` does not match its contract: {}",
             mismatch.part, mismatch.message
         );
-        let mut change = Change::new(&P001, &item, mismatch.part.clone(), message);
+        let mut change = ItemChange::new(&P001, &item, mismatch.part.clone(), message);
         change.columns = vec![mismatch.field.clone()];
         change.after = Some(mismatch.span.clone());
         change.before = before.and_then(|before| find_part(before, mismatch));
@@ -84,9 +84,9 @@ pub(super) fn is_reported(problem: &Diagnostic, changes: &[ScenarioChange]) -> b
             .any(|known| known.change.after.as_ref().is_some_and(is_here))
 }
 
-fn mismatches(workspace: &Workspace) -> Vec<Mismatch> {
+fn mismatches(workspace: &Workspace) -> Vec<ContractMismatch> {
     let problems = workspace.found().filter(|problem| is_mismatch(problem));
-    let mut found: Vec<Mismatch> = problems
+    let mut found: Vec<ContractMismatch> = problems
         .filter_map(|problem| mismatch(workspace, problem))
         .collect();
     // If several sinks with the same name read a step, the compiler reports the step once for each.
@@ -101,7 +101,7 @@ fn mismatches(workspace: &Workspace) -> Vec<Mismatch> {
     found
 }
 
-fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<Mismatch> {
+fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<ContractMismatch> {
     let range = problem.place.text_range()?;
     // The compiler labels the field of the contract.
     let (contract, field) = problem
@@ -118,7 +118,7 @@ fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<Mismatch> {
         .iter()
         .find(|scenario| scenario.range.contains_range(range))?;
     let (part, is_sink) = part_at(scenario, range)?;
-    Some(Mismatch {
+    Some(ContractMismatch {
         slug: slug(&scenario.name.value),
         scenario: scenario.name.value.clone(),
         span: FileSpan {
@@ -134,7 +134,7 @@ fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<Mismatch> {
 }
 
 /// The sink, or the step with a contract, at this range. Returns its name, and whether it is a sink.
-fn part_at(scenario: &Scenario, range: TextRange) -> Option<(String, bool)> {
+fn part_at(scenario: &ScenarioDef, range: TextRange) -> Option<(String, bool)> {
     if let Some(sink) = scenario
         .sinks
         .iter()
@@ -155,7 +155,7 @@ fn part_at(scenario: &Scenario, range: TextRange) -> Option<(String, bool)> {
 }
 
 /// The location of the sink or step in the old version.
-fn find_part(workspace: &Workspace, mismatch: &Mismatch) -> Option<FileSpan> {
+fn find_part(workspace: &Workspace, mismatch: &ContractMismatch) -> Option<FileSpan> {
     if mismatch.is_sink {
         return find_sink(workspace, &mismatch.slug, &mismatch.part);
     }
@@ -171,13 +171,13 @@ fn find_part(workspace: &Workspace, mismatch: &Mismatch) -> Option<FileSpan> {
 }
 
 /// Whether the field is the same in both versions of the contract. If it is not, the change of the contract is reported instead.
-fn is_field_unchanged(mismatch: &Mismatch, parsed: [&ParsedFiles; 2]) -> bool {
+fn is_field_unchanged(mismatch: &ContractMismatch, parsed: [&ParsedFiles; 2]) -> bool {
     let name = &mismatch.contract;
     match parsed.map(|parsed| parsed.contracts.get(name)) {
         // Its file did not change.
         [None, None] => !parsed
             .iter()
-            .any(|parsed| parsed.excluded.contains(&Item::contract(name))),
+            .any(|parsed| parsed.excluded.contains(&ChangedItem::contract(name))),
         [Some(old), Some(new)] => {
             let field = |contract: &Contract| {
                 contract

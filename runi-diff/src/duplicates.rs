@@ -1,9 +1,9 @@
 //! Finds contracts that both a changed and an unchanged file of the new version declare.
 
-use super::change::Item;
+use super::change::ChangedItem;
 use super::request::RequestError;
 use super::selection::{declares_contract, read_texts};
-use super::side::{ParsedContract, ParsedFiles, Side};
+use super::side::{DiffSide, ParsedContract, ParsedFiles};
 use runi_lang::lower::{Items, read_model};
 use runi_lang::syntax::FileKind;
 use runi_lang::workspace::files::Role;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// # Errors
 /// If the side cannot be listed, or a file is missing from the git repository.
 pub(super) fn exclude_duplicates(
-    side: &Side,
+    side: &DiffSide,
     before: &ParsedFiles,
     after: &mut ParsedFiles,
 ) -> Result<(), RequestError> {
@@ -55,7 +55,7 @@ pub(super) fn exclude_duplicates(
                 text,
             };
             after.contracts.remove(name);
-            after.excluded.insert(Item::contract(name));
+            after.excluded.insert(ChangedItem::contract(name));
             after
                 .problems
                 .push(duplicate_contract(duplicate.place(), name, first.place()));

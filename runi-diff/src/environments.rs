@@ -4,20 +4,20 @@
 //! The plans of both versions are compared in each environment that changed, and for changed features also in all others. Differences are
 //! reported for the affected scenario, if possible under the same rules as if the feature had changed.
 
-use super::batches::{self, Version};
-use super::change::{Change, Item};
+use super::batches::{self, VersionPlans};
+use super::change::{ChangedItem, ItemChange};
 use super::context::{new_inputs, runs_differently};
 use super::contract::MakeEngine;
 use super::feature::{
-    Difference, describe_mask, differences, earlier_nodes, earlier_sinks, has_other_key, is_weaker,
-    with_new_plugins,
+    PipelineDifference, describe_mask, differences, earlier_nodes, earlier_sinks, has_other_key,
+    is_weaker, with_new_plugins,
 };
 use super::plans::{
     CompiledSide, IN_NEW_VERSION, IN_OLD_VERSION, PlanOptions, compile_both, earlier_plan,
 };
 use super::request::{Pair, RequestError};
 use super::scenario_change::{ScenarioChange, find_part};
-use super::selection::Seeds;
+use super::selection::SelectionSeeds;
 use super::text::{base_name, is_part_of, listed};
 use runi_lang::workspace::files::Role;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
@@ -38,7 +38,7 @@ type EffectKey = (String, &'static str, String, String);
 
 /// What environments and herds cause.
 #[derive(Debug, Default)]
-pub(super) struct Effects {
+pub(super) struct EnvironmentEffects {
     pub(super) changes: Vec<ScenarioChange>,
     /// The errors that only the new version has, and the texts of their files.
     pub(super) errors: Vec<Diagnostic>,
@@ -47,7 +47,7 @@ pub(super) struct Effects {
 
 /// An environment in the old and in the new version.
 #[derive(Clone, Copy)]
-struct Compared<'p> {
+struct EnvironmentPair<'p> {
     old: &'p Environment,
     new: &'p Environment,
     /// Whether its settings, or those of all environments, changed.
@@ -55,7 +55,7 @@ struct Compared<'p> {
 }
 
 /// The environments that both versions have. One that only got another name counts, too.
-fn compared(pair: &Pair) -> Vec<Compared<'_>> {
+fn compared(pair: &Pair) -> Vec<EnvironmentPair<'_>> {
     // Without `Runi.toml` there are no environments to compare.
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
@@ -97,7 +97,7 @@ fn compared(pair: &Pair) -> Vec<Compared<'_>> {
             .environments
             .get(&new.name)
             .or_else(|| renamed(new))?;
-        Some(Compared {
+        Some(EnvironmentPair {
             old,
             new,
             has_changed: affects_all || old != new,
@@ -113,8 +113,8 @@ fn compared(pair: &Pair) -> Vec<Compared<'_>> {
 pub(super) fn effects_of_settings(
     pair: &Pair,
     make_engine: MakeEngine<'_>,
-) -> Result<Effects, RequestError> {
-    let mut found = Found::new(pair, make_engine);
+) -> Result<EnvironmentEffects, RequestError> {
+    let mut found = EffectCollector::new(pair, make_engine);
     for environment in compared(pair)
         .into_iter()
         .filter(|environment| environment.has_changed)
@@ -145,10 +145,10 @@ pub(super) fn effects_of_settings(
 /// If a side cannot be opened.
 pub(super) fn effects_of_files(
     pair: &Pair,
-    seeds: &Seeds,
+    seeds: &SelectionSeeds,
     make_engine: MakeEngine<'_>,
-) -> Result<Effects, RequestError> {
-    let mut found = Found::new(pair, make_engine);
+) -> Result<EnvironmentEffects, RequestError> {
+    let mut found = EffectCollector::new(pair, make_engine);
     let selected = pair.head.environment();
     let settings = |environment: &Environment| Environment {
         name: String::new(),
@@ -170,20 +170,20 @@ pub(super) fn effects_of_files(
 }
 
 /// The effects that were found so far, each with the names of its environments.
-struct Found<'a> {
+struct EffectCollector<'a> {
     workspaces: [&'a str; 2],
     make_engine: MakeEngine<'a>,
-    effects: Effects,
+    effects: EnvironmentEffects,
     changes: BTreeMap<EffectKey, (ScenarioChange, Vec<String>)>,
 }
 
-impl<'a> Found<'a> {
+impl<'a> EffectCollector<'a> {
     fn new(pair: &'a Pair, make_engine: MakeEngine<'a>) -> Self {
         let workspaces = [&pair.base, &pair.head].map(|side| side.manifest.name.as_str());
         Self {
             workspaces,
             make_engine,
-            effects: Effects::default(),
+            effects: EnvironmentEffects::default(),
             changes: BTreeMap::new(),
         }
     }
@@ -193,9 +193,9 @@ impl<'a> Found<'a> {
         &mut self,
         old: &CompiledSide<'_>,
         new: &CompiledSide<'_>,
-        environment: Compared<'_>,
+        environment: EnvironmentPair<'_>,
     ) {
-        let Compared {
+        let EnvironmentPair {
             old: old_environment,
             new: new_environment,
             ..
@@ -208,17 +208,17 @@ impl<'a> Found<'a> {
             [old, new].map(|side| side.workspace.pipelines(&*engine, &[]).unwrap_or_default());
         let [old_name, new_name] = self.workspaces;
         let versions = [
-            Version {
+            VersionPlans {
                 workspace: old_name,
                 plans: &old_plans,
             },
-            Version {
+            VersionPlans {
                 workspace: new_name,
                 plans: &new_plans,
             },
         ];
         for plan in &new_plans {
-            let mut changes: Vec<(Change, Option<String>)> = Vec::new();
+            let mut changes: Vec<(ItemChange, Option<String>)> = Vec::new();
             changes.extend(
                 batches::forgotten(versions, plan)
                     .into_iter()
@@ -260,7 +260,7 @@ impl<'a> Found<'a> {
         }
     }
 
-    fn into_effects(self) -> Effects {
+    fn into_effects(self) -> EnvironmentEffects {
         let with_environments = |(mut found, environments): (ScenarioChange, Vec<String>)| {
             let word = if environments.len() == 1 {
                 "environment"
@@ -273,14 +273,14 @@ impl<'a> Found<'a> {
                 .push_str(&format!(", in the {word} {}", listed(environments)));
             found
         };
-        Effects {
+        EnvironmentEffects {
             changes: self.changes.into_values().map(with_environments).collect(),
             ..self.effects
         }
     }
 }
 
-impl Effects {
+impl EnvironmentEffects {
     /// Adds the errors that only the new version has in this environment, at most one per file.
     fn add_errors(&mut self, old: &CompiledSide<'_>, new: &CompiledSide<'_>, environment: &str) {
         for mut error in new.new_errors(Some(old), &[], &BTreeSet::new()) {
@@ -314,9 +314,9 @@ fn plan_changes(
     new: &Pipeline,
     has_other_secret: bool,
     engine: &dyn SqlEngine,
-) -> Vec<(Change, Option<String>)> {
-    let item = Item::scenario(&new.scenario);
-    let change = |rule, part: &str, message: String| Change::new(rule, &item, part, message);
+) -> Vec<(ItemChange, Option<String>)> {
+    let item = ChangedItem::scenario(&new.scenario);
+    let change = |rule, part: &str, message: String| ItemChange::new(rule, &item, part, message);
     let (old, of_plugins) = with_new_plugins(old, new);
     let (old, mut changes) = (&old, Vec::new());
     for (node, earlier) in new.nodes.iter().zip(earlier_nodes(old, new)) {
@@ -374,21 +374,22 @@ fn plan_changes(
     }
     if has_other_key(old, new) || has_other_secret {
         let change = change(&M006, "", "the key of keyed masks changed".to_owned());
-        changes.push(Change {
+        changes.push(ItemChange {
             consumer: Breaking,
             ..change
         });
     }
     changes.extend(alert_changes(&item, old, new));
     // Everything that has no rule of its own.
-    let is_known = |difference: &Difference| {
-        let explains =
-            |change: &Change| change.rule.id == M005.id && difference.what == "`raw_quarantine`";
+    let is_known = |difference: &PipelineDifference| {
+        let explains = |change: &ItemChange| {
+            change.rule.id == M005.id && difference.what == "`raw_quarantine`"
+        };
         changes
             .iter()
             .any(|change| is_part_of(&change.part, &difference.part) || explains(change))
     };
-    let others: Vec<Difference> = differences(old, new, engine)
+    let others: Vec<PipelineDifference> = differences(old, new, engine)
         .into_iter()
         .filter(|difference| !is_known(difference))
         .collect();
@@ -414,25 +415,25 @@ fn describe_mode(mode: &WriteMode) -> &'static str {
 }
 
 /// `outputs` moves all sinks, although their paths in the plan stay the same.
-fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<Change> {
+fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<ItemChange> {
     let place = |environment: &Environment| {
         environment.outputs.as_ref().map_or_else(
             || "the paths of the sinks".to_owned(),
             |outputs| format!("`{outputs}`"),
         )
     };
-    let item = Item::scenario(&plan.scenario);
+    let item = ChangedItem::scenario(&plan.scenario);
     let message = format!(
         "its outputs now go to {} instead of {}",
         place(new),
         place(old)
     );
     (old.outputs != new.outputs && !plan.sinks.is_empty())
-        .then(|| Change::new(&R003, &item, "", message))
+        .then(|| ItemChange::new(&R003, &item, "", message))
 }
 
 /// The destinations that get more or fewer alerts.
-fn alert_changes(item: &Item, old: &Pipeline, new: &Pipeline) -> Vec<Change> {
+fn alert_changes(item: &ChangedItem, old: &Pipeline, new: &Pipeline) -> Vec<ItemChange> {
     let alerts = |plan: &Pipeline| -> BTreeSet<(AlertEvent, String)> {
         plan.alerts
             .iter()
@@ -454,7 +455,7 @@ fn alert_changes(item: &Item, old: &Pipeline, new: &Pipeline) -> Vec<Change> {
     });
     removed
         .chain(added)
-        .map(|(rule, message)| Change::new(rule, item, "", message))
+        .map(|(rule, message)| ItemChange::new(rule, item, "", message))
         .collect()
 }
 
@@ -473,7 +474,7 @@ fn location_change(old: &Location, new: &Location) -> Option<(&'static Rule, Str
 }
 
 /// The columns whose mask became weaker or was removed.
-fn weaker_masks(item: &Item, old: &SinkNode, new: &SinkNode) -> Vec<Change> {
+fn weaker_masks(item: &ChangedItem, old: &SinkNode, new: &SinkNode) -> Vec<ItemChange> {
     let sink = base_name(&new.name);
     let mut changes = Vec::new();
     for column in &new.columns {
@@ -488,9 +489,9 @@ fn weaker_masks(item: &Item, old: &SinkNode, new: &SinkNode) -> Vec<Change> {
                 describe_mask(after),
                 describe_mask(before)
             );
-            changes.push(Change {
+            changes.push(ItemChange {
                 columns: vec![name.clone()],
-                ..Change::new(&M001, item, format!("{sink}.{name}"), message)
+                ..ItemChange::new(&M001, item, format!("{sink}.{name}"), message)
             });
         }
     }

@@ -1,6 +1,6 @@
 //! Checks the findings of a comparison against current data.
 
-use super::finding::{Evidence, Finding};
+use super::finding::{DataEvidence, Finding};
 use super::report::{Diff, LiveDrift};
 use runi_model::compatibility::Level;
 use runi_model::contract::Contract;
@@ -97,7 +97,7 @@ pub fn add_evidence(
             for (finding, answer) in findings.zip(answers) {
                 let Some(answer) = answer else { continue };
                 let stops = stop_reason(finding, &answer, &uncastable);
-                finding.evidence.push(Evidence {
+                finding.evidence.push(DataEvidence {
                     environment: environment.to_owned(),
                     location: location.path.clone(),
                     rows: answer.rows,

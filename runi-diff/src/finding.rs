@@ -1,6 +1,6 @@
 //! A judged change: the decision, the affected places, and what current data shows.
 
-use super::change::Change;
+use super::change::ItemChange;
 use runi_model::compatibility::{Bump, Level};
 use runi_model::probe::{Method, Sample};
 use runi_model::scalar::Date;
@@ -61,7 +61,7 @@ pub struct Hit {
 
 /// The result of checking a change against current data.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Evidence {
+pub struct DataEvidence {
     pub environment: String,
     /// Path or address of the data.
     pub location: String,
@@ -81,7 +81,7 @@ pub struct Evidence {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Finding {
-    pub change: Change,
+    pub change: ItemChange,
     pub decision: Decision,
     /// The level that applied.
     pub level: Level,
@@ -91,7 +91,7 @@ pub struct Finding {
     pub help: String,
     pub impact: Vec<Hit>,
     /// One entry for each data location that was checked.
-    pub evidence: Vec<Evidence>,
+    pub evidence: Vec<DataEvidence>,
     /// The tag that the change was found against, if that was an earlier version than the base.
     pub against: Option<String>,
 }

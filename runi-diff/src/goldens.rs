@@ -1,12 +1,12 @@
 //! Compares the files of goldens. They are data, so they do not belong to the files that are compared otherwise.
 
-use super::change::{Change, FileSpan, Item};
+use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::feature::named_arguments;
 use super::request::{Pair, RequestError};
 use super::scenario_change::{ScenarioChange, located_accepts};
 use super::selection::{FileText, with_variables};
 use rayon::prelude::*;
-use runi_lang::ast::{Golden, Scenario};
+use runi_lang::ast::{GoldenTag, ScenarioDef};
 use runi_lang::lower::{Items, read_model};
 use runi_lang::syntax::FileKind;
 use runi_lang::workspace::files::Role;
@@ -53,8 +53,8 @@ pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> 
 fn golden_change(
     pair: &Pair,
     (path, text): &FileText,
-    scenario: &Scenario,
-    golden: &Golden,
+    scenario: &ScenarioDef,
+    golden: &GoldenTag,
 ) -> Option<ScenarioChange> {
     let environment = pair.head.environment();
     // All other arguments are paths.
@@ -66,7 +66,7 @@ fn golden_change(
             .any(|source| source.value == name)
     };
     let is_path = |name: &str| {
-        !["sink", "of"].contains(&name) && (!Golden::MODES.contains(&name) || is_source(name))
+        !["sink", "of"].contains(&name) && (!GoldenTag::MODES.contains(&name) || is_source(name))
     };
     let files = named_arguments(&golden.args)
         .into_iter()
@@ -74,15 +74,15 @@ fn golden_change(
     let (rule, message) = files
         .map(|(_, file)| with_variables(&file, &environment))
         .find_map(|file| file_change(pair, &file))?;
-    let item = Item::scenario(&scenario.name.value);
+    let item = ChangedItem::scenario(&scenario.name.value);
     let after = Some(FileSpan {
         path: path.to_string(),
         range: golden.range,
     });
     Some(ScenarioChange {
-        change: Change {
+        change: ItemChange {
             after,
-            ..Change::new(rule, &item, "", message)
+            ..ItemChange::new(rule, &item, "", message)
         },
         files: [
             Some((Arc::clone(path), Arc::clone(text))),

@@ -1,11 +1,11 @@
 //! Finds earlier versions of a contract in git. The contract is followed by name, even if its file moved.
 
-use super::change::Change;
+use super::change::ItemChange;
 use super::contract::{MakeEngine, compare_located};
 use super::judge::required_bump;
 use super::report::Status;
 use super::side::ParsedContract;
-use crate::git::{Commit, GitError, GitSide, Repository, Subject, Tag};
+use crate::git::{Commit, GitError, GitSide, GitTag, Repository, Subject};
 use rayon::prelude::*;
 use runi_lang::lower::{Items, read_model};
 use runi_lang::syntax::{FileKind, decode};
@@ -33,7 +33,7 @@ pub struct ContractVersion {
     /// The error in the contract's file.
     pub problem: Option<String>,
     /// The changes since the commit's parent. For a merge, only changes against all parents.
-    pub changes: Vec<Change>,
+    pub changes: Vec<ItemChange>,
     /// The version bump that the changes require.
     pub bump: Bump,
     /// Whether a shallow clone ends here, so that earlier versions are unknown.
@@ -382,7 +382,7 @@ pub(super) fn tags(
     repository: &Repository,
     history: &History,
     base: &Commit,
-) -> Result<Vec<Tag>, GitError> {
+) -> Result<Vec<GitTag>, GitError> {
     let first = match history {
         History::Last => return Ok(Vec::new()),
         History::Transitive => None,
@@ -427,7 +427,7 @@ pub(super) struct TaggedContract {
 /// If a tagged commit cannot be read.
 pub(super) fn tagged_versions(
     repository: &Repository,
-    tags: &[Tag],
+    tags: &[GitTag],
     name: &str,
     path: &str,
     problems: &mut Vec<Diagnostic>,

@@ -9,7 +9,7 @@ mod accept;
 mod expiry;
 mod help;
 
-use super::change::{Change, Item, ItemKind};
+use super::change::{ChangedItem, ItemChange, ItemKind};
 use super::contract::{LocatedContract, MakeEngine, compare_located};
 use super::finding::{Decision, Finding};
 use runi_model::compatibility::rules::{F001, X006};
@@ -19,7 +19,7 @@ use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::scalar::{Date, Version};
 use std::collections::BTreeSet;
 
-pub struct Judge<'a> {
+pub struct CompatibilityJudge<'a> {
     /// From the old version's `Runi.toml`, so that a change cannot loosen the rules that apply to it.
     pub settings: &'a CompatibilitySettings,
     pub today: Date,
@@ -29,7 +29,7 @@ pub struct Judge<'a> {
     pub owners: &'a dyn Fn(&str) -> Vec<String>,
 }
 
-impl std::fmt::Debug for Judge<'_> {
+impl std::fmt::Debug for CompatibilityJudge<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Judge")
             .field("settings", self.settings)
@@ -41,7 +41,7 @@ impl std::fmt::Debug for Judge<'_> {
 /// An item and its changes.
 #[derive(Debug)]
 pub struct ItemChanges<'a> {
-    pub item: &'a Item,
+    pub item: &'a ChangedItem,
     /// The old and the new contract, if the item is a contract.
     pub contracts: [Option<&'a Contract>; 2],
     /// Whether each of them has its own `@compatibility`.
@@ -50,7 +50,7 @@ pub struct ItemChanges<'a> {
     pub accepted: &'a [(Accept, Place)],
     /// The file in the new version, or in the old one if the item was removed.
     pub path: &'a str,
-    pub changes: Vec<Change>,
+    pub changes: Vec<ItemChange>,
 }
 
 impl ItemChanges<'_> {
@@ -72,7 +72,7 @@ pub struct EarlierVersion<'a> {
 }
 
 #[derive(Debug, Default)]
-pub struct Judgement {
+pub struct CompatibilityJudgement {
     /// Sorted by decision, denied ones first.
     pub findings: Vec<Finding>,
     /// The largest version bump that a finding requires.
@@ -91,13 +91,17 @@ struct ItemContext<'a> {
     accepts: &'a [&'a Accept],
 }
 
-impl Judge<'_> {
+impl CompatibilityJudge<'_> {
     /// Judges the changes of one item, and also compares a contract with earlier versions than the base.
     ///
     /// The caller selects `earlier` according to `@compatibility(…, history=…)`: all tagged versions, or those since a tag. A finding
     /// that exists only against an earlier version has [`Finding::against`] set to it.
     #[must_use]
-    pub fn judge(&self, changes: ItemChanges<'_>, earlier: &[EarlierVersion<'_>]) -> Judgement {
+    pub fn judge(
+        &self,
+        changes: ItemChanges<'_>,
+        earlier: &[EarlierVersion<'_>],
+    ) -> CompatibilityJudgement {
         let mode = changes
             .compatibility(self.settings)
             .map(|compatibility| compatibility.mode)
@@ -110,7 +114,7 @@ impl Judge<'_> {
             changes,
             ..
         } = changes;
-        let mut judgement = Judgement::default();
+        let mut judgement = CompatibilityJudgement::default();
         // The removal of a contract can only be accepted in its old version.
         let mut accepts = after
             .or(before)
@@ -183,7 +187,7 @@ impl Judge<'_> {
             self.make_engine,
         );
         // Only changes to the data itself are checked against older versions, not version, ownership or policy tags.
-        let is_about_data = |change: &Change| !change.rule.id.starts_with(['X', 'O']);
+        let is_about_data = |change: &ItemChange| !change.rule.id.starts_with(['X', 'O']);
         let findings = changes
             .into_iter()
             .filter(is_about_data)
@@ -201,7 +205,7 @@ impl Judge<'_> {
             .collect()
     }
 
-    fn finding(&self, mut change: Change, context: &ItemContext<'_>) -> Finding {
+    fn finding(&self, mut change: ItemChange, context: &ItemContext<'_>) -> Finding {
         let rule = change.rule;
         self.apply_expired_aliases(&mut change, context);
         let explicit_level = self.settings.levels.get(rule.id).copied();
@@ -262,7 +266,7 @@ impl Judge<'_> {
 
 /// The version bump that a change requires. Smaller than the rule's bump if this change breaks nothing.
 #[must_use]
-pub fn required_bump(change: &Change) -> Bump {
+pub fn required_bump(change: &ItemChange) -> Bump {
     // Other keys or another policy change nothing for the users of a workspace.
     if change.item.kind == ItemKind::Workspace && change.part == crate::settings::TRUST {
         return Bump::Patch;
@@ -279,18 +283,18 @@ pub fn required_bump(change: &Change) -> Bump {
 
 /// The change for an `@version` that is too low for the other changes. The comparison of contracts reports a decreased version.
 fn too_low_version(
-    item: &Item,
+    item: &ChangedItem,
     before: Option<&Contract>,
     after: Option<&Contract>,
     bump: Bump,
-) -> Option<Change> {
+) -> Option<ItemChange> {
     let (old, new) = (before?.version?, after?.version?);
     let required = next_version(old, bump);
     let message = match old == new {
         true => format!("the version is still {new}, but a {bump} change needs {required}"),
         false => format!("the version is {new}, but a {bump} change since {old} needs {required}"),
     };
-    (old <= new && new < required).then(|| Change::new(&X006, item, "", message))
+    (old <= new && new < required).then(|| ItemChange::new(&X006, item, "", message))
 }
 
 /// The next version after a bump. Below 1.0.0 a breaking change raises only the minor version, as in semantic versioning.

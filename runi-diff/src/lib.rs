@@ -56,10 +56,10 @@ mod settings;
 mod side;
 mod text;
 
-pub use change::{Change, FileSpan, Item, ItemKind};
+pub use change::{ChangedItem, FileSpan, ItemChange, ItemKind};
 pub use compare::{CompareOptions, compare};
 pub use evidence::{add_evidence, add_live_drift};
-pub use finding::{Decision, Evidence, Finding, Hit};
+pub use finding::{DataEvidence, Decision, Finding, Hit};
 pub use report::{Diff, ItemDiff, LiveDrift, SideInfo, Status};
 pub use request::{Pair, Request, RequestError};
-pub use side::{ParsedContract, Side};
+pub use side::{DiffSide, ParsedContract};

@@ -4,8 +4,8 @@
 //! time. This module compares the plans of both versions instead. Consumers are taken from the new version, because one that no longer
 //! needs the column is not affected.
 
-use super::change::{Change, Item};
-use super::impact::Package;
+use super::change::{ChangedItem, ItemChange};
+use super::impact::WorkspacePlans;
 use super::impact::data_path::DataPath;
 use super::plans::earlier_plan;
 use super::scenario_change::{ScenarioChange, find_sink};
@@ -19,7 +19,7 @@ use runi_model::sql::SqlEngine;
 use std::cmp::Reverse;
 
 /// A source that reads the output of a sink under a contract.
-struct Consumer<'p> {
+struct OutputConsumer<'p> {
     /// Such as `"Report"`, or `"Report" in the workspace reports`.
     scenario: String,
     source: &'p str,
@@ -29,22 +29,24 @@ struct Consumer<'p> {
 
 /// Where the consumers of this workspace's outputs are.
 #[derive(Clone, Copy)]
-pub(super) struct Readers<'p> {
+pub(super) struct ConsumerIndexes<'p> {
     /// This workspace's directory in the repository.
     pub(super) directory: &'p str,
     /// Other workspaces of the repository.
-    pub(super) packages: &'p [Package],
+    pub(super) packages: &'p [WorkspacePlans],
 }
 
 /// An output in the old and in the new version, and the new plan that writes it.
-struct Output<'p> {
+struct OutputPair<'p> {
     plan: &'p Pipeline,
     old: &'p SinkNode,
     new: &'p SinkNode,
 }
 
 /// The outputs that both versions have.
-fn outputs<'p>([old_plans, new_plans]: [&'p [Pipeline]; 2]) -> impl Iterator<Item = Output<'p>> {
+fn outputs<'p>(
+    [old_plans, new_plans]: [&'p [Pipeline]; 2],
+) -> impl Iterator<Item = OutputPair<'p>> {
     new_plans.iter().flat_map(move |plan| {
         let earlier = earlier_plan(old_plans, plan);
         plan.sinks
@@ -54,7 +56,7 @@ fn outputs<'p>([old_plans, new_plans]: [&'p [Pipeline]; 2]) -> impl Iterator<Ite
                 let is_same = |old: &&SinkNode| {
                     old.location.path == new.location.path && old.route != Route::Invalid
                 };
-                Some(Output {
+                Some(OutputPair {
                     plan,
                     old: earlier?.sinks.iter().find(is_same)?,
                     new,
@@ -71,26 +73,26 @@ pub(super) fn have_other_columns(plans: [&[Pipeline]; 2]) -> bool {
             .map(|column| (column.name.clone(), column.ty.clone()))
             .collect::<Vec<_>>()
     };
-    outputs(plans).any(|Output { old, new, .. }| columns(old) != columns(new))
+    outputs(plans).any(|OutputPair { old, new, .. }| columns(old) != columns(new))
 }
 
 /// The outputs whose columns changed although a consumer relies on them.
 pub(super) fn changed_columns(
     workspaces: [&Workspace; 2],
     plans: [&[Pipeline]; 2],
-    readers: Readers<'_>,
+    readers: ConsumerIndexes<'_>,
     engine: &dyn SqlEngine,
 ) -> Vec<ScenarioChange> {
     let mut found = Vec::new();
     for output in outputs(plans) {
-        let Output { plan, old, new } = output;
+        let OutputPair { plan, old, new } = output;
         let consumers = consumers(plans[1], readers, new);
         let contract = |sink: &SinkNode| {
             sink.contract
                 .as_ref()
                 .map(|binding| binding.contract.name.clone())
         };
-        let mut changes: Vec<Change> = moved_columns(&output)
+        let mut changes: Vec<ItemChange> = moved_columns(&output)
             .into_iter()
             .chain(rejected_columns(&output, &consumers))
             .collect();
@@ -116,7 +118,11 @@ pub(super) fn changed_columns(
 }
 
 /// All sources with a contract that read the output of a sink.
-fn consumers<'p>(own: &'p [Pipeline], readers: Readers<'p>, sink: &SinkNode) -> Vec<Consumer<'p>> {
+fn consumers<'p>(
+    own: &'p [Pipeline],
+    readers: ConsumerIndexes<'p>,
+    sink: &SinkNode,
+) -> Vec<OutputConsumer<'p>> {
     let Some(written) = DataPath::new(readers.directory, &sink.location.path) else {
         return Vec::new();
     };
@@ -140,7 +146,7 @@ fn consumers<'p>(own: &'p [Pipeline], readers: Readers<'p>, sink: &SinkNode) -> 
             if DataPath::new(directory, &source.location.path)
                 .is_some_and(|read| read.overlaps(&written))
             {
-                consumers.push(Consumer {
+                consumers.push(OutputConsumer {
                     scenario: scenario.clone(),
                     source: &node.name,
                     contract,
@@ -153,7 +159,7 @@ fn consumers<'p>(own: &'p [Pipeline], readers: Readers<'p>, sink: &SinkNode) -> 
 }
 
 /// Finds other positions of the columns in a file whose readers know only positions. A contract sets the order by itself.
-fn moved_columns(Output { plan, old, new }: &Output<'_>) -> Option<Change> {
+fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemChange> {
     let is_positional = |sink: &SinkNode| {
         matches!(
             &sink.location.format,
@@ -177,9 +183,9 @@ fn moved_columns(Output { plan, old, new }: &Output<'_>) -> Option<Change> {
     let message = format!(
         "column {at} of the sink `{sink}` is now `{after}`, was `{before}`, and the file has no header"
     );
-    Some(Change::new(
+    Some(ItemChange::new(
         &P006,
-        &Item::scenario(&plan.scenario),
+        &ChangedItem::scenario(&plan.scenario),
         sink,
         message,
     ))
@@ -187,9 +193,9 @@ fn moved_columns(Output { plan, old, new }: &Output<'_>) -> Option<Change> {
 
 /// Finds new columns, and another order, that the contract of a consumer does not allow.
 fn rejected_columns(
-    Output { plan, old, new }: &Output<'_>,
-    consumers: &[Consumer<'_>],
-) -> Option<Change> {
+    OutputPair { plan, old, new }: &OutputPair<'_>,
+    consumers: &[OutputConsumer<'_>],
+) -> Option<ItemChange> {
     let sink = base_name(&new.name);
     consumers.iter().find_map(|consumer| {
         let contract = consumer.contract;
@@ -231,9 +237,9 @@ fn rejected_columns(
             "the sink `{sink}` {what}, which `{}` does not allow in {reader}",
             contract.name
         );
-        Some(Change::new(
+        Some(ItemChange::new(
             &P007,
-            &Item::scenario(&plan.scenario),
+            &ChangedItem::scenario(&plan.scenario),
             sink,
             message,
         ))
@@ -245,12 +251,12 @@ fn lost_column(
     plan: &Pipeline,
     sink: &SinkNode,
     old: &SinkColumn,
-    consumers: &[Consumer<'_>],
+    consumers: &[OutputConsumer<'_>],
     engine: &dyn SqlEngine,
-) -> Option<Change> {
+) -> Option<ItemChange> {
     let (sink_name, column) = (base_name(&sink.name), &old.name);
     let new = sink.columns.iter().find(|other| other.name == *column);
-    let mut affected: Vec<(Verdict, &Consumer<'_>, &Field)> = Vec::new();
+    let mut affected: Vec<(Verdict, &OutputConsumer<'_>, &Field)> = Vec::new();
     for consumer in consumers {
         let Some(field) = consumer_field(consumer, column, sink) else {
             continue;
@@ -310,9 +316,9 @@ fn lost_column(
             )
         }
     };
-    let mut change = Change::new(
+    let mut change = ItemChange::new(
         rule,
-        &Item::scenario(&plan.scenario),
+        &ChangedItem::scenario(&plan.scenario),
         format!("{sink_name}.{column}"),
         message,
     );
@@ -323,7 +329,7 @@ fn lost_column(
 
 /// The consumer's field that a column fills, by name or by alias. `None` if another column fills it.
 fn consumer_field<'r>(
-    consumer: &'r Consumer<'_>,
+    consumer: &'r OutputConsumer<'_>,
     column: &str,
     sink: &SinkNode,
 ) -> Option<&'r Field> {

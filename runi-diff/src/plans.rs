@@ -1,17 +1,17 @@
 //! Compiles the features of both versions that a change can affect.
 
-use super::batches::{self, Version};
-use super::change::Change;
+use super::batches::{self, VersionPlans};
+use super::change::ItemChange;
 use super::context;
 use super::contract::MakeEngine;
 use super::drift::{is_reported, new_mismatches};
-use super::impact::Package;
-use super::other_workspaces::Search;
-use super::outputs::{Readers, changed_columns, have_other_columns};
+use super::impact::WorkspacePlans;
+use super::other_workspaces::WorkspaceSearch;
+use super::outputs::{ConsumerIndexes, changed_columns, have_other_columns};
 use super::request::{Pair, RequestError};
 use super::scenario_change::{ScenarioChange, find_sink};
-use super::selection::{Seeds, SelectedFiles, select_files};
-use super::side::{ParsedFiles, Side};
+use super::selection::{SelectedFiles, SelectionSeeds, select_files};
+use super::side::{DiffSide, ParsedFiles};
 use crate::git::Repository;
 use runi_lang::workspace::{FileTree, OpenError, Report, Workspace, manifest};
 use runi_model::diagnostic::Diagnostic;
@@ -28,7 +28,7 @@ pub(super) const IN_NEW_VERSION: &str = "in the new version";
 
 /// The plans of both versions, and the problems of features that could not be planned.
 #[derive(Debug, Default)]
-pub(super) struct Plans {
+pub(super) struct ComparedPlans {
     pub(super) before: Vec<Pipeline>,
     pub(super) after: Vec<Pipeline>,
     /// Features that could not be planned.
@@ -48,13 +48,13 @@ pub(super) struct Plans {
 /// If a side cannot be listed.
 pub(super) fn plan_both(
     pair: &Pair,
-    seeds: &Seeds,
+    seeds: &SelectionSeeds,
     parsed: [&ParsedFiles; 2],
     make_engine: MakeEngine<'_>,
-) -> Result<Plans, RequestError> {
+) -> Result<ComparedPlans, RequestError> {
     let [old, new] = compile_both([&pair.base, &pair.head], seeds, make_engine)?;
     let [before, after] = parsed;
-    let mut plans = Plans::default();
+    let mut plans = ComparedPlans::default();
     if let Some(old) = &old {
         plans.before = old.pipelines(&before.broken, &[], &mut plans.problems);
     }
@@ -102,7 +102,7 @@ pub(super) fn plan_both(
         } else {
             Vec::new()
         };
-        let readers = Readers {
+        let readers = ConsumerIndexes {
             directory: pair.repository.as_ref().map_or("", Repository::prefix),
             packages: &packages,
         };
@@ -119,8 +119,8 @@ pub(super) fn plan_both(
 /// # Errors
 /// If a side cannot be listed.
 pub(super) fn compile_both<'a>(
-    sides: [&Side; 2],
-    seeds: &Seeds,
+    sides: [&DiffSide; 2],
+    seeds: &SelectionSeeds,
     make_engine: MakeEngine<'a>,
 ) -> Result<[Option<CompiledSide<'a>>; 2], RequestError> {
     let [old, new] = sides;
@@ -146,12 +146,12 @@ pub(super) fn compile_both<'a>(
 /// The plans of other workspaces that read the outputs of the new version.
 fn readers(
     pair: &Pair,
-    seeds: &Seeds,
+    seeds: &SelectionSeeds,
     after: &ParsedFiles,
     plans: &[Pipeline],
     make_engine: MakeEngine<'_>,
-) -> Vec<Package> {
-    let search = Search {
+) -> Vec<WorkspacePlans> {
+    let search = WorkspaceSearch {
         repository: pair.repository.as_ref(),
         side: &pair.head,
         files: &pair.repository_files[1],
@@ -173,11 +173,11 @@ fn forgotten_batches(
 ) -> Vec<ScenarioChange> {
     let workspace = &pair.head.manifest.name;
     let versions = [
-        Version {
+        VersionPlans {
             workspace,
             plans: old,
         },
-        Version {
+        VersionPlans {
             workspace,
             plans: new,
         },
@@ -187,7 +187,7 @@ fn forgotten_batches(
             .into_iter()
             .map(move |change| (plan, change))
     });
-    let located = |(plan, mut change): (&Pipeline, Change)| {
+    let located = |(plan, mut change): (&Pipeline, ItemChange)| {
         [change.before, change.after] =
             workspaces.map(|workspace| find_sink(workspace, &plan.slug, &change.part));
         ScenarioChange::new(change, &plan.slug, workspaces.map(Some))
@@ -217,8 +217,8 @@ pub(super) struct PlanOptions<'a> {
 /// # Errors
 /// If the side cannot be listed.
 pub(super) fn plan_side(
-    side: &Side,
-    seeds: &Seeds,
+    side: &DiffSide,
+    seeds: &SelectionSeeds,
     options: PlanOptions<'_>,
     broken: &BTreeSet<Arc<str>>,
     problems: &mut Vec<Diagnostic>,
@@ -263,7 +263,7 @@ impl<'a> CompiledSide<'a> {
     /// `None` if there are no files to compile, or only a contract without a workspace.
     fn of_files(
         files: Option<SelectedFiles>,
-        side: &Side,
+        side: &DiffSide,
         options: PlanOptions<'a>,
     ) -> Result<Option<Self>, RequestError> {
         let files = files.filter(|files| !files.is_empty() && files.read(manifest::FILE).is_ok());

@@ -1,10 +1,10 @@
 //! Which `[compatibility]` settings judge a comparison, and how the new version of `Runi.toml` changes them. Also finds environments that
 //! it removes.
 
-use super::change::{Change, FileSpan, Item, ItemKind};
+use super::change::{ChangedItem, FileSpan, ItemChange, ItemKind};
 use super::contract::compare_modes;
 use super::request::{Pair, RepositoryFiles};
-use super::side::Side;
+use super::side::DiffSide;
 use crate::git::{CodeOwners, GitError};
 use runi_lang::workspace::manifest;
 use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
@@ -31,8 +31,8 @@ impl Pair {
         &side.manifest.compatibility
     }
 
-    pub(super) fn workspace_item(&self) -> Item {
-        Item {
+    pub(super) fn workspace_item(&self) -> ChangedItem {
+        ChangedItem {
             kind: ItemKind::Workspace,
             name: self.head.manifest.name.clone(),
         }
@@ -40,7 +40,7 @@ impl Pair {
 }
 
 /// Compares the `[compatibility]` settings, which judge later changes, and finds removed environments.
-pub(super) fn compare(pair: &Pair) -> Vec<Change> {
+pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
     }
@@ -49,7 +49,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<Change> {
         &pair.head.manifest.compatibility,
     );
     let item = pair.workspace_item();
-    let mut changes: Vec<Change> = default_mode(old, new, &item).into_iter().collect();
+    let mut changes: Vec<ItemChange> = default_mode(old, new, &item).into_iter().collect();
     changes.extend(levels(old, new, &item));
     for change in &mut changes {
         (change.before, change.after) = (
@@ -66,9 +66,9 @@ pub(super) fn compare(pair: &Pair) -> Vec<Change> {
     changes.extend(environments.map(|name| {
         let message = format!("the environment `{name}` was removed, so no scenario can run in it");
         let before = settings_span(&pair.base, &format!("[env.{name}"));
-        Change {
+        ItemChange {
             before,
-            ..Change::new(&P004, &item, format!("env.{name}"), message)
+            ..ItemChange::new(&P004, &item, format!("env.{name}"), message)
         }
     }));
     changes.extend(super::settings::compare(pair));
@@ -79,8 +79,8 @@ pub(super) fn compare(pair: &Pair) -> Vec<Change> {
 fn default_mode(
     old: &CompatibilitySettings,
     new: &CompatibilitySettings,
-    item: &Item,
-) -> Option<Change> {
+    item: &ChangedItem,
+) -> Option<ItemChange> {
     let with_defaults = |settings: &CompatibilitySettings| {
         let Compatibility { mode, history } = Compatibility::default();
         Compatibility {
@@ -95,14 +95,18 @@ fn default_mode(
     } else {
         "default"
     };
-    Some(Change {
+    Some(ItemChange {
         part: part.to_owned(),
         message: format!("for contracts without `@compatibility`, {}", change.message),
         ..change
     })
 }
 
-fn levels(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item) -> Vec<Change> {
+fn levels(
+    old: &CompatibilitySettings,
+    new: &CompatibilitySettings,
+    item: &ChangedItem,
+) -> Vec<ItemChange> {
     let ids: BTreeSet<&String> = old.levels.keys().chain(new.levels.keys()).collect();
     let mut changes = Vec::new();
     for rule in ids.into_iter().filter_map(|id| rules::find(id)) {
@@ -133,17 +137,17 @@ fn levels(old: &CompatibilitySettings, new: &CompatibilitySettings, item: &Item)
             Ordering::Equal if is_strict == [false, true] => (&X003, Compatible),
             Ordering::Equal => continue,
         };
-        changes.push(Change {
+        changes.push(ItemChange {
             consumer: verdict,
             producer: verdict,
-            ..Change::new(reported, item, rule.id, message)
+            ..ItemChange::new(reported, item, rule.id, message)
         });
     }
     changes
 }
 
 /// The first header in `Runi.toml` that begins with this text, or the start of the file.
-pub(super) fn settings_span(side: &Side, header: &str) -> Option<FileSpan> {
+pub(super) fn settings_span(side: &DiffSide, header: &str) -> Option<FileSpan> {
     let text = side.manifest_text.as_deref()?;
     let (start, len) = text
         .find(header)

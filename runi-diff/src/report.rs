@@ -1,6 +1,6 @@
 //! The result of a comparison.
 
-use super::change::Item;
+use super::change::ChangedItem;
 use super::finding::{Decision, Finding};
 use runi_model::compatibility::rules::P001;
 use runi_model::compatibility::{Bump, Level, Rule};
@@ -34,7 +34,7 @@ pub enum Status {
 /// A changed contract, scenario or step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ItemDiff {
-    pub item: Item,
+    pub item: ChangedItem,
     pub status: Status,
     pub path_before: Option<String>,
     pub path_after: Option<String>,

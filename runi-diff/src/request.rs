@@ -1,8 +1,10 @@
 //! Resolves a request from the command line to two sides and the files that differ.
 
 use super::report::SideInfo;
-use super::side::Side;
-use crate::git::{CodeOwners, Commit, GitError, GitSide, GitTree, Repository, Workspaces};
+use super::side::DiffSide;
+use crate::git::{
+    CodeOwners, Commit, DiscoveredWorkspaces, GitError, GitSide, GitTree, Repository,
+};
 use runi_lang::syntax::MAX_BYTES;
 use runi_lang::workspace::files::Scope;
 use runi_lang::workspace::manifest;
@@ -54,8 +56,8 @@ impl From<OpenError> for RequestError {
 /// Two sides, and the workspace files whose bytes differ.
 #[derive(Debug)]
 pub struct Pair {
-    pub base: Side,
-    pub head: Side,
+    pub base: DiffSide,
+    pub head: DiffSide,
     /// For the old and the new side, the sorted paths of its files that the other one lacks, or has with other bytes. A side can also have a
     /// file that does not belong to its workspace, for example an ignored one.
     pub(super) changed: [Vec<String>; 2],
@@ -80,18 +82,23 @@ impl Pair {
         base: (String, Arc<dyn FileTree>),
         head: (String, Arc<dyn FileTree>),
     ) -> Result<Self, RequestError> {
-        let side = |(name, tree)| Side::new(tree, SideInfo { name, commit: None });
+        let side = |(name, tree)| DiffSide::new(tree, SideInfo { name, commit: None });
         Self::of_sides(side(base)?, side(head)?)
     }
 
     /// Two sides without a repository.
-    fn of_sides(base: Side, head: Side) -> Result<Self, RequestError> {
+    fn of_sides(base: DiffSide, head: DiffSide) -> Result<Self, RequestError> {
         let changed = differing_files(&base, &head)?;
         let skipped = head.tree.problems();
         Ok(Self::new(base, head, changed, skipped))
     }
 
-    fn new(base: Side, head: Side, changed: [Vec<String>; 2], skipped: Vec<Diagnostic>) -> Self {
+    fn new(
+        base: DiffSide,
+        head: DiffSide,
+        changed: [Vec<String>; 2],
+        skipped: Vec<Diagnostic>,
+    ) -> Self {
         let (owners, repository_files) = (
             CodeOwners::default(),
             [RepositoryFiles::None, RepositoryFiles::None],
@@ -146,9 +153,9 @@ pub(super) enum RepositoryFiles {
 }
 
 impl RepositoryFiles {
-    pub(super) fn workspaces(&self) -> Workspaces {
+    pub(super) fn workspaces(&self) -> DiscoveredWorkspaces {
         match self {
-            Self::None => Workspaces::default(),
+            Self::None => DiscoveredWorkspaces::default(),
             Self::Tree(tree) => tree.workspaces(),
             Self::WorkingCopy(repository) => repository.workspaces(),
         }
@@ -293,7 +300,7 @@ fn open_pair(
                 commit: None,
             };
             (
-                Side::new(Arc::new(MemoryTree::default()), info)?,
+                DiffSide::new(Arc::new(MemoryTree::default()), info)?,
                 RepositoryFiles::None,
             )
         }
@@ -331,19 +338,19 @@ fn open_pair(
 fn open_side(
     repository: &Repository,
     UnreadSide { side, info }: UnreadSide,
-) -> Result<(Side, RepositoryFiles), RequestError> {
+) -> Result<(DiffSide, RepositoryFiles), RequestError> {
     let tree = match side {
         GitSide::Commit(commit) => Arc::new(repository.tree(&commit)?),
         GitSide::Index => Arc::new(repository.index_tree()?),
         GitSide::WorkingCopy => {
             return Ok((
-                Side::new(repository.working_tree()?, info)?,
+                DiffSide::new(repository.working_tree()?, info)?,
                 RepositoryFiles::WorkingCopy(repository.clone()),
             ));
         }
     };
     Ok((
-        Side::new(Arc::<GitTree>::clone(&tree), info)?,
+        DiffSide::new(Arc::<GitTree>::clone(&tree), info)?,
         RepositoryFiles::Tree(tree),
     ))
 }
@@ -352,9 +359,9 @@ fn open_side(
 /// several, the one with the same name. `None` if the workspace did not move.
 fn moved_base(
     repository: &Repository,
-    (base, base_files): (&Side, &RepositoryFiles),
-    (head, head_files): (&Side, &RepositoryFiles),
-) -> Result<Option<(Side, Arc<GitTree>)>, RequestError> {
+    (base, base_files): (&DiffSide, &RepositoryFiles),
+    (head, head_files): (&DiffSide, &RepositoryFiles),
+) -> Result<Option<(DiffSide, Arc<GitTree>)>, RequestError> {
     let RepositoryFiles::Tree(tree) = base_files else {
         return Ok(None);
     };
@@ -380,7 +387,7 @@ fn moved_base(
             name: format!("{} (in {place})", base.info.name),
             commit: base.info.commit.clone(),
         };
-        candidates.push((Side::new(Arc::<GitTree>::clone(&tree), info)?, tree));
+        candidates.push((DiffSide::new(Arc::<GitTree>::clone(&tree), info)?, tree));
     }
     if candidates.len() > 1 {
         candidates.retain(|(side, _)| side.manifest.name == head.manifest.name);
@@ -403,18 +410,18 @@ fn open_paths(before: &Path, after: &Path) -> Result<Pair, RequestError> {
     Pair::of_sides(open(before)?, open(after)?)
 }
 
-fn open_directory(path: &Path) -> Result<Side, RequestError> {
+fn open_directory(path: &Path) -> Result<DiffSide, RequestError> {
     if !path.join(manifest::FILE).is_file() {
         return Err(RequestError::NotComparable(path.to_path_buf()));
     }
-    Ok(Side::new(
+    Ok(DiffSide::new(
         Arc::new(WorkingCopy::new(path)),
         path_info(path),
     )?)
 }
 
 /// A workspace that contains only this contract.
-fn open_contract(path: &Path) -> Result<Side, RequestError> {
+fn open_contract(path: &Path) -> Result<DiffSide, RequestError> {
     let io_error = |source| RequestError::Io {
         path: path.to_path_buf(),
         source,
@@ -428,7 +435,7 @@ fn open_contract(path: &Path) -> Result<Side, RequestError> {
     }
     let bytes = std::fs::read(path).map_err(io_error)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    Ok(Side::new(
+    Ok(DiffSide::new(
         Arc::new(MemoryTree::new([(format!("contracts/{name}"), bytes)])),
         path_info(path),
     )?)
@@ -442,8 +449,8 @@ fn path_info(path: &Path) -> SideInfo {
 }
 
 /// The files that differ between two trees, found by reading all of them.
-fn differing_files(base: &Side, head: &Side) -> Result<[Vec<String>; 2], OpenError> {
-    let files = |side: &Side| -> Result<BTreeSet<String>, OpenError> {
+fn differing_files(base: &DiffSide, head: &DiffSide) -> Result<[Vec<String>; 2], OpenError> {
+    let files = |side: &DiffSide| -> Result<BTreeSet<String>, OpenError> {
         Ok(side
             .files()
             .map_err(|error| side.unreadable(error))?

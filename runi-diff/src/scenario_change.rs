@@ -1,8 +1,8 @@
 //! Changes of scenarios that their own files may not show: a contract, a reusable step or `Runi.toml` caused them.
 
-use super::change::{Change, FileSpan};
+use super::change::{FileSpan, ItemChange};
 use super::text::is_part_of;
-use runi_lang::ast::{Scenario, Spanned};
+use runi_lang::ast::{ScenarioDef, Spanned};
 use runi_lang::workspace::Workspace;
 use runi_model::contract::Accept;
 use runi_model::diagnostic::{Place, TextRange};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 #[derive(Debug, Clone)]
 pub(super) struct ScenarioChange {
-    pub(super) change: Change,
+    pub(super) change: ItemChange,
     /// The path and the text of the scenario's file in the old and in the new version.
     pub(super) files: [Option<(Arc<str>, Arc<str>)>; 2],
     /// The scenario's `@accept` tags in the new version.
@@ -22,7 +22,7 @@ pub(super) struct ScenarioChange {
 
 impl ScenarioChange {
     /// Finds the files and the `@accept` tags of the scenario with this slug in the old and in the new version.
-    pub(super) fn new(change: Change, slug: &str, workspaces: [Option<&Workspace>; 2]) -> Self {
+    pub(super) fn new(change: ItemChange, slug: &str, workspaces: [Option<&Workspace>; 2]) -> Self {
         let file = |workspace: &Workspace| {
             let (path, _) = workspace
                 .scenarios()
@@ -55,7 +55,7 @@ pub(super) fn located_accepts(path: &str, accepted: &[Spanned<Accept>]) -> Vec<(
 pub(super) fn find_span(
     workspace: &Workspace,
     slug: &str,
-    range: impl FnOnce(&Scenario) -> Option<TextRange>,
+    range: impl FnOnce(&ScenarioDef) -> Option<TextRange>,
 ) -> Option<FileSpan> {
     with_scenario(workspace, slug, |path, scenario| {
         Some(FileSpan {
@@ -114,7 +114,7 @@ pub(super) fn find_part(workspace: &Workspace, slug: &str, part: &str) -> Option
 fn with_scenario<T>(
     workspace: &Workspace,
     wanted: &str,
-    read: impl FnOnce(&str, &Scenario) -> T,
+    read: impl FnOnce(&str, &ScenarioDef) -> T,
 ) -> Option<T> {
     let (path, _) = workspace
         .scenarios()

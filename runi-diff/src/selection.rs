@@ -4,10 +4,10 @@
 //! first. Only features that contain one are parsed, then features that read their outputs, and so on. The selection includes all contracts
 //! and steps that its features use. It may contain too many files, but never too few.
 
-use super::side::Side;
+use super::side::DiffSide;
 use crate::git::GitError;
 use rayon::prelude::*;
-use runi_lang::ast::{Args, ParamType};
+use runi_lang::ast::{ParamType, TagArgs};
 use runi_lang::check::paths;
 use runi_lang::lower::{Items, read_model};
 use runi_lang::syntax::{FileKind, MAX_BYTES, decode};
@@ -65,7 +65,7 @@ impl FileTree for SelectedFiles {
 
 /// The starting points of the search.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seeds {
+pub(super) struct SelectionSeeds {
     /// Names of changed contracts and reusable steps.
     pub(super) names: BTreeSet<String>,
     /// Changed contracts, whose files are compiled even if no feature uses them.
@@ -78,7 +78,7 @@ pub(super) struct Seeds {
     pub(super) unfollowed_paths: BTreeSet<String>,
 }
 
-impl Seeds {
+impl SelectionSeeds {
     pub(super) fn is_empty(&self) -> bool {
         self.names.is_empty() && self.paths.is_empty()
     }
@@ -104,15 +104,15 @@ struct FeatureLinks {
 }
 
 /// A side, its features, and those that are selected so far.
-struct Candidates<'a> {
-    side: &'a Side,
+struct CandidateFeatures<'a> {
+    side: &'a DiffSide,
     environment: Environment,
     features: Vec<FileText>,
     selected: BTreeMap<Arc<str>, FeatureLinks>,
 }
 
-impl<'a> Candidates<'a> {
-    fn new(side: &'a Side) -> io::Result<Self> {
+impl<'a> CandidateFeatures<'a> {
+    fn new(side: &'a DiffSide) -> io::Result<Self> {
         let mut features = read_texts(side, side.paths(Role::Feature)?)?;
         let environment = side.environment();
         // One file may contain a variable, and another one its value.
@@ -235,10 +235,13 @@ pub(super) fn with_variables(text: &str, environment: &Environment) -> String {
 ///
 /// # Errors
 /// If the files of a side cannot be listed.
-pub(super) fn select_files(sides: &[&Side], seeds: &Seeds) -> io::Result<Vec<SelectedFiles>> {
-    let mut candidates: Vec<Candidates<'_>> = sides
+pub(super) fn select_files(
+    sides: &[&DiffSide],
+    seeds: &SelectionSeeds,
+) -> io::Result<Vec<SelectedFiles>> {
+    let mut candidates: Vec<CandidateFeatures<'_>> = sides
         .iter()
-        .map(|side| Candidates::new(side))
+        .map(|side| CandidateFeatures::new(side))
         .collect::<io::Result<_>>()?;
     let mut names: BTreeSet<String> = seeds.names.clone();
     let mut paths: BTreeSet<Arc<str>> = seeds
@@ -277,7 +280,7 @@ pub(super) fn select_files(sides: &[&Side], seeds: &Seeds) -> io::Result<Vec<Sel
 
 /// Selects the features that may conflict with a changed one: those that read or write what it reads, and those with a scenario of the same
 /// name. What they affect themselves is not followed.
-fn add_neighbours(candidates: &mut [Candidates<'_>], seeds: &Seeds) {
+fn add_neighbours(candidates: &mut [CandidateFeatures<'_>], seeds: &SelectionSeeds) {
     let is_changed = |(path, links): &(&Arc<str>, &FeatureLinks)| {
         seeds.paths.contains(path.as_ref())
             || links
@@ -360,7 +363,7 @@ fn add_step_files(
 
 /// The files of these contracts and of all contracts that they reference.
 fn contract_files(
-    side: &Side,
+    side: &DiffSide,
     files: &[Arc<str>],
     mut wanted: BTreeSet<String>,
 ) -> io::Result<BTreeSet<Arc<str>>> {
@@ -453,7 +456,7 @@ fn normalized(name: &str) -> String {
 ///
 /// # Errors
 /// If a file is missing from the git repository.
-pub(super) fn read_texts(side: &Side, paths: Vec<Arc<str>>) -> io::Result<Vec<FileText>> {
+pub(super) fn read_texts(side: &DiffSide, paths: Vec<Arc<str>>) -> io::Result<Vec<FileText>> {
     let text = |path: Arc<str>| -> Option<io::Result<FileText>> {
         let bytes = match side.tree.read(&path) {
             Ok(bytes) => bytes,
@@ -543,7 +546,7 @@ impl FeatureLinks {
 }
 
 /// The values of the arguments with these names.
-fn arguments<'a>(args: &'a Args, names: &'a [&str]) -> impl Iterator<Item = String> + 'a {
+fn arguments<'a>(args: &'a TagArgs, names: &'a [&str]) -> impl Iterator<Item = String> + 'a {
     names
         .iter()
         .filter_map(|name| args.text(name))

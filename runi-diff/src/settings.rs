@@ -1,9 +1,9 @@
 //! Compares the settings that no plan contains. They decide where runs connect, who may do what, and which artifacts are trusted.
 
-use super::change::{Change, FileSpan};
+use super::change::{FileSpan, ItemChange};
 use super::policy::settings_span;
 use super::request::Pair;
-use super::side::Side;
+use super::side::DiffSide;
 use super::text::listed;
 use runi_lang::workspace::files::Role;
 use runi_lang::workspace::manifest::Manifest;
@@ -11,19 +11,19 @@ use runi_lang::workspace::{Environment, Herd, herd, plugin};
 use runi_model::compatibility::rules::P004;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The [`Change::part`] for changes of the keys and the policy of a workspace.
+/// The [`ItemChange::part`] for changes of the keys and the policy of a workspace.
 pub(super) const TRUST: &str = "trust";
 
 /// A change for the workspace, and for each environment, plugin and herd, if its settings differ.
-pub(super) fn compare(pair: &Pair) -> Vec<Change> {
+pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
     let item = pair.workspace_item();
     let change =
         |part: String, of: String, keys: Vec<String>, [before, after]: [Option<FileSpan>; 2]| {
             let message = format!("the settings of {of} changed: {}", listed(&keys));
-            (!keys.is_empty()).then(|| Change {
+            (!keys.is_empty()).then(|| ItemChange {
                 before,
                 after,
-                ..Change::new(&P004, &item, part, message)
+                ..ItemChange::new(&P004, &item, part, message)
             })
         };
     let in_manifest =
@@ -177,7 +177,7 @@ fn of_herd(old: &Herd, new: &Herd) -> Vec<String> {
 }
 
 /// By name, because a file may have moved.
-fn changed_herds(side: &Side, changed: &[String]) -> BTreeMap<String, (Herd, FileSpan)> {
+fn changed_herds(side: &DiffSide, changed: &[String]) -> BTreeMap<String, (Herd, FileSpan)> {
     let read = |path: &String| {
         let reading = herd::read(path, &String::from_utf8(side.tree.read(path).ok()?).ok()?);
         let (herd, range) = (reading.herd?, reading.name_range.unwrap_or_default());

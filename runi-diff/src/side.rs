@@ -1,11 +1,11 @@
 //! One of the two compared versions: its file tree, and the parsed contents of changed files.
 
-use super::change::Item;
+use super::change::ChangedItem;
 use super::contract::LocatedContract;
 use super::report::SideInfo;
 use crate::git::GitError;
 use rayon::prelude::*;
-use runi_lang::ast::{ContractFile, FeatureFile, Spans};
+use runi_lang::ast::{ContractFile, FeatureFile, ItemSpans};
 use runi_lang::lower::{Items, read_model};
 use runi_lang::syntax;
 use runi_lang::workspace::files::{Entry as FileEntry, Role, Scope};
@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 
 /// One of the two compared versions of the workspace.
 #[derive(Debug, Clone)]
-pub struct Side {
+pub struct DiffSide {
     pub tree: Arc<dyn FileTree>,
     pub info: SideInfo,
     /// The parsed `Runi.toml`, or the default if there is none.
@@ -33,11 +33,11 @@ pub struct Side {
     pub(super) manifest_problems: Vec<Diagnostic>,
     /// The name of the environment whose variables, sources and sinks are used.
     environment: String,
-    /// The result of [`Side::files`].
+    /// The result of [`DiffSide::files`].
     files: Arc<OnceLock<Arc<[FileEntry]>>>,
 }
 
-impl Side {
+impl DiffSide {
     /// Reads `Runi.toml` from the tree. A tree without one counts as a workspace that does not exist yet.
     ///
     /// # Errors
@@ -148,7 +148,7 @@ pub struct ParsedContract {
     /// Relative to the workspace.
     pub path: Arc<str>,
     /// The locations of everything in the file.
-    pub spans: Arc<Spans>,
+    pub spans: Arc<ItemSpans>,
     /// The text of the file.
     pub text: Arc<str>,
 }
@@ -186,7 +186,7 @@ pub(super) struct ParsedFiles {
     /// Files with errors.
     pub(super) broken: BTreeSet<Arc<str>>,
     /// Items that cannot be compared, because of errors in their files.
-    pub(super) excluded: BTreeSet<Item>,
+    pub(super) excluded: BTreeSet<ChangedItem>,
     pub(super) problems: Vec<Diagnostic>,
     pub(super) texts: BTreeMap<String, Arc<str>>,
 }
@@ -196,7 +196,7 @@ impl ParsedFiles {
     ///
     /// # Errors
     /// If a file is missing from the git repository, because the comparison would be incomplete without it.
-    pub(super) fn read(side: &Side, paths: &[String]) -> Result<Self, GitError> {
+    pub(super) fn read(side: &DiffSide, paths: &[String]) -> Result<Self, GitError> {
         let scope = Scope::of(&side.manifest);
         let wanted: Vec<(&String, Role)> = paths
             .iter()
@@ -214,7 +214,7 @@ impl ParsedFiles {
     }
 
     /// Whether this side may have the item in a file with errors, although it is not among the parsed items.
-    pub(super) fn may_contain(&self, item: &Item, path: &Arc<str>) -> bool {
+    pub(super) fn may_contain(&self, item: &ChangedItem, path: &Arc<str>) -> bool {
         self.excluded.contains(item) || self.broken.contains(path)
     }
 
@@ -238,7 +238,7 @@ impl ParsedFiles {
                 Items::Feature(feature) if errors.is_empty() => {
                     self.features.insert(path, Arc::unwrap_or_clone(feature));
                 }
-                Items::Feature(feature) => self.excluded.extend(Item::all_in(&feature)),
+                Items::Feature(feature) => self.excluded.extend(ChangedItem::all_in(&feature)),
             }
         }
         self.problems.extend(errors);
@@ -257,7 +257,7 @@ impl ParsedFiles {
         for contract in file.contracts {
             let name = contract.name.clone();
             if broken.contains(&name) {
-                self.excluded.insert(Item::contract(&name));
+                self.excluded.insert(ChangedItem::contract(&name));
                 continue;
             }
             let parsed = ParsedContract {
@@ -336,7 +336,7 @@ struct ParsedFile {
 
 impl ParsedFile {
     /// `None` if the side does not have the file, or the file is not a contract or feature.
-    fn read(side: &Side, path: &str, role: Role) -> Result<Option<Self>, GitError> {
+    fn read(side: &DiffSide, path: &str, role: Role) -> Result<Option<Self>, GitError> {
         let Some(kind) = role.grammar() else {
             return Ok(None);
         };

@@ -1,20 +1,20 @@
 //! Collects what a script or a crate lacks of one scenario.
 
-use crate::{Expressed, Gap};
+use crate::{EmitGap, EmitResult};
 use runi_model::contract::{Contract, DriftPolicy};
 use runi_model::diagnostic::Code;
 use runi_model::diagnostics::emit::{INEXPRESSIBLE, LEFT_OUT, MASK};
 use runi_model::ir::{Origin, Pipeline};
 
-pub(crate) struct Gaps<'a> {
+pub(crate) struct GapCollector<'a> {
     /// `script` or `crate`.
     target: &'static str,
     /// The code and the place for a refusal of the part that is being written.
     blame: (&'static Code, &'a Origin),
-    found: Vec<Gap>,
+    found: Vec<EmitGap>,
 }
 
-impl<'a> Gaps<'a> {
+impl<'a> GapCollector<'a> {
     pub(crate) fn new(target: &'static str, origin: &'a Origin) -> Self {
         Self {
             target,
@@ -32,7 +32,7 @@ impl<'a> Gaps<'a> {
     }
 
     pub(crate) fn warn(&mut self, code: &'static Code, message: String) {
-        self.found.push(Gap {
+        self.found.push(EmitGap {
             code,
             origin: self.blame.1.clone(),
             message,
@@ -83,8 +83,8 @@ impl<'a> Gaps<'a> {
     pub(crate) fn finish(
         self,
         pipeline: &Pipeline,
-        written: Expressed<()>,
-    ) -> Result<Vec<Gap>, Gap> {
+        written: EmitResult<()>,
+    ) -> Result<Vec<EmitGap>, EmitGap> {
         let Err(what) = written else {
             return Ok(self.found);
         };
@@ -92,7 +92,7 @@ impl<'a> Gaps<'a> {
             "`{}` is not emitted, because the {} cannot express {what}",
             pipeline.scenario, self.target
         );
-        Err(Gap {
+        Err(EmitGap {
             code: self.blame.0,
             origin: self.blame.1.clone(),
             message,

@@ -18,7 +18,7 @@ mod script;
 mod translate;
 
 pub use dialect::{Dialect, DuckDb, Postgres};
-pub use rust::{Crate, rust};
+pub use rust::{GeneratedCrate, rust};
 
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::{Code, Severity};
@@ -31,10 +31,10 @@ use runi_model::types::DataType;
 use std::fmt;
 
 /// The error is a phrase that names what cannot be expressed, such as "the function `md5`".
-type Expressed<T> = Result<T, String>;
+type EmitResult<T> = Result<T, String>;
 
 /// Refuses the first case that applies.
-fn refuse(cases: &[(bool, &str)]) -> Expressed<()> {
+fn refuse(cases: &[(bool, &str)]) -> EmitResult<()> {
     cases
         .iter()
         .find(|(applies, _)| *applies)
@@ -42,7 +42,7 @@ fn refuse(cases: &[(bool, &str)]) -> Expressed<()> {
 }
 
 /// Refuses a source that neither SQL nor Rust can express.
-fn check_source(pipeline: &Pipeline, source: &SourceNode) -> Expressed<()> {
+fn check_source(pipeline: &Pipeline, source: &SourceNode) -> EmitResult<()> {
     refuse(&[
         (
             pipeline.stream.is_some(),
@@ -66,8 +66,8 @@ fn check_source(pipeline: &Pipeline, source: &SourceNode) -> Expressed<()> {
 fn range_limit(
     limit: &str,
     ty: &DataType,
-    literal: impl FnOnce(&str) -> Expressed<String>,
-) -> Expressed<String> {
+    literal: impl FnOnce(&str) -> EmitResult<String>,
+) -> EmitResult<String> {
     let limit = limit.trim().trim_matches(['\'', '"']);
     let text = limit.replace('_', "");
     if !ty.is_numeric() || translate::is_float(ty) {
@@ -83,20 +83,20 @@ fn range_limit(
 
 /// Something that the script lacks. If the code is that of an error, the script lacks the whole scenario.
 #[derive(Debug, Clone)]
-pub struct Gap {
+pub struct EmitGap {
     pub code: &'static Code,
     pub origin: Origin,
     pub message: String,
 }
 
-impl Gap {
+impl EmitGap {
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         self.code.severity == Severity::Error
     }
 }
 
-impl fmt::Display for Gap {
+impl fmt::Display for EmitGap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             code,
@@ -115,19 +115,19 @@ impl fmt::Display for Gap {
 }
 
 #[derive(Debug, Clone)]
-pub struct Script {
+pub struct SqlScript {
     pub text: String,
     /// The head of the text lists them, too.
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<EmitGap>,
 }
 
 /// The script for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
 #[must_use]
-pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> Script {
+pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> SqlScript {
     let (scenarios, gaps) = in_order(pipelines, |pipeline| {
         lower::lower(pipeline, pipelines, dialect)
     });
-    Script {
+    SqlScript {
         text: script::write(&scenarios, &gaps, dialect),
         gaps,
     }
@@ -136,8 +136,8 @@ pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> Script {
 /// Emits each pipeline after those whose outputs it reads, unless one of them was refused.
 fn in_order<T>(
     pipelines: &[Pipeline],
-    mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<Gap>), Gap>,
-) -> (Vec<T>, Vec<Gap>) {
+    mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<EmitGap>), EmitGap>,
+) -> (Vec<T>, Vec<EmitGap>) {
     let graph = Graph::new(
         pipelines
             .iter()
@@ -163,7 +163,7 @@ fn in_order<T>(
                     "`{}` is not emitted, because it reads the output of `{}`",
                     pipeline.scenario, writer.scenario
                 );
-                Err(Gap {
+                Err(EmitGap {
                     code: &REFUSED_INPUT,
                     origin: pipeline.origin.clone(),
                     message,
@@ -186,7 +186,7 @@ fn in_order<T>(
 }
 
 /// The environment variable with the key for masks.
-fn key_variable(pipeline: &Pipeline) -> Expressed<String> {
+fn key_variable(pipeline: &Pipeline) -> EmitResult<String> {
     let reference = pipeline
         .mask_key
         .as_deref()

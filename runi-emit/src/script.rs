@@ -1,13 +1,17 @@
 //! Writes the statements of all scenarios as one transaction.
 
 use crate::dialect::{Dialect, HELPERS};
-use crate::lower::{DELETED, Output, Scenario, Statement, TABLES};
+use crate::lower::{DELETED, LoweredScenario, OutputTable, ScriptStatement, TABLES};
 use crate::quote::{indented, name, names, one_line};
-use crate::{Gap, quote};
+use crate::{EmitGap, quote};
 use runi_model::ir::{VALID_FROM, VALID_TO, WriteMode};
 use std::collections::BTreeSet;
 
-pub(crate) fn write(scenarios: &[Scenario], gaps: &[Gap], dialect: &dyn Dialect) -> String {
+pub(crate) fn write(
+    scenarios: &[LoweredScenario],
+    gaps: &[EmitGap],
+    dialect: &dyn Dialect,
+) -> String {
     let mut head = vec![format!(
         "-- Written by `runi compile --emit sql` for {}.",
         dialect.name()
@@ -57,8 +61,8 @@ fn used_helpers(dialect: &dyn Dialect, body: &str) -> Vec<String> {
     used
 }
 
-fn statements(scenario: &Scenario, dialect: &dyn Dialect) -> String {
-    let Scenario {
+fn statements(scenario: &LoweredScenario, dialect: &dyn Dialect) -> String {
+    let LoweredScenario {
         title,
         schema,
         is_sensitive,
@@ -73,12 +77,12 @@ fn statements(scenario: &Scenario, dialect: &dyn Dialect) -> String {
     for statement in &scenario.statements {
         text.push('\n');
         text.push_str(&match statement {
-            Statement::Comment(comment) => format!("-- {}", one_line(comment)),
-            Statement::Native(sql) => format!("{sql}\n"),
-            Statement::View { name, query } => {
+            ScriptStatement::Comment(comment) => format!("-- {}", one_line(comment)),
+            ScriptStatement::Native(sql) => format!("{sql}\n"),
+            ScriptStatement::View { name, query } => {
                 format!("create {temporary}view {name} as\n{query};\n")
             }
-            Statement::Table { name, query } => {
+            ScriptStatement::Table { name, query } => {
                 // Statistics contain values, and are stored.
                 let statistics = dialect
                     .analyze(name)
@@ -86,18 +90,18 @@ fn statements(scenario: &Scenario, dialect: &dyn Dialect) -> String {
                     .unwrap_or_default();
                 format!("create {temporary}table {name} as\n{query};\n{statistics}")
             }
-            Statement::Require { condition, message } => format!(
+            ScriptStatement::Require { condition, message } => format!(
                 "{}\n",
                 dialect.require(condition, &quote::text(&one_line(message)))
             ),
-            Statement::Output(output) => format!("{}\n", publish(output)),
+            ScriptStatement::Output(output) => format!("{}\n", publish(output)),
         });
     }
     text.trim_end().to_owned()
 }
 
-fn publish(output: &Output) -> String {
-    let Output {
+fn publish(output: &OutputTable) -> String {
+    let OutputTable {
         table, rows, mode, ..
     } = output;
     let columns = names(output.columns.iter().map(|column| column.name.as_str()));
@@ -159,8 +163,8 @@ fn publish(output: &Output) -> String {
 }
 
 /// Sorts the old versions, their ends and the new rows of each key by time, and derives all versions again.
-fn history(output: &Output, by: &[String]) -> String {
-    let Output { table, rows, .. } = output;
+fn history(output: &OutputTable, by: &[String]) -> String {
+    let OutputTable { table, rows, .. } = output;
     let values = || {
         output
             .columns

@@ -1,6 +1,6 @@
 //! Writes the notes of an import into the contract file, as comments.
 
-use crate::loss::Note;
+use crate::loss::ImportNote;
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, fmt, parse};
 use runi_model::contract::Contract;
@@ -9,7 +9,7 @@ use runi_model::contract::Contract;
 ///
 /// Returns the text unchanged if the comments would change its meaning.
 #[must_use]
-pub fn annotate(text: &str, contract: &Contract, notes: &[Note]) -> String {
+pub fn annotate(text: &str, contract: &Contract, notes: &[ImportNote]) -> String {
     let (file, _) = lower::contracts("", &parse(text, FileKind::Contract));
     // Inserted from last to first, so that earlier offsets stay valid.
     let mut inserts: Vec<(usize, String)> = Vec::new();

@@ -6,9 +6,9 @@
 use crate::import::Input;
 use crate::{ImportError, Imported, Loss};
 use runi_engine::sql::DataFusionEngine;
-use runi_lang::ast::{Spans, StepDef};
-use runi_lang::check::{ContractEntry, Lookup, StepEntry, StepKey, check_contract};
-use runi_lang::syntax::write::{self, Unwritable};
+use runi_lang::ast::{ItemSpans, StepDef};
+use runi_lang::check::{ContractEntry, StepEntry, StepKey, WorkspaceLookup, check_contract};
+use runi_lang::syntax::write::{self, UnwritablePart};
 use runi_lang::syntax::{FileKind, parse};
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// A workspace without other files.
 struct EmptyWorkspace(Environment);
 
-impl Lookup for EmptyWorkspace {
+impl WorkspaceLookup for EmptyWorkspace {
     fn contract(&self, _: &str) -> Option<ContractEntry> {
         None
     }
@@ -55,7 +55,7 @@ impl Lookup for EmptyWorkspace {
 /// The contract cannot be written to a file.
 pub(crate) fn find_errors(
     contract: &Contract,
-) -> Result<Vec<(Option<String>, Diagnostic)>, Unwritable> {
+) -> Result<Vec<(Option<String>, Diagnostic)>, UnwritablePart> {
     let text = write::contract(contract)?;
     let (file, mut problems) = runi_lang::lower::contracts("", &parse(&text, FileKind::Contract));
     if !problems.iter().any(Diagnostic::is_error) {
@@ -74,7 +74,7 @@ pub(crate) fn find_errors(
 }
 
 /// The smallest item of the contract that contains a problem.
-fn item_of(problem: &Diagnostic, spans: &Spans) -> Option<String> {
+fn item_of(problem: &Diagnostic, spans: &ItemSpans) -> Option<String> {
     match &problem.place.at {
         At::Item(item) => Some(item.0.clone()),
         At::Range(range) => {

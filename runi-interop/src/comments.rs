@@ -6,7 +6,7 @@ use std::ops::Range;
 
 /// A line of a contract: its code without layout, and the comments above and behind it.
 #[derive(Debug, Default)]
-struct Line {
+struct CommentedLine {
     code: String,
     above: Vec<String>,
     behind: String,
@@ -32,7 +32,7 @@ fn extent(text: &str, item: &SyntaxNode) -> Option<Range<usize>> {
 }
 
 /// The lines of a contract with their comments.
-fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<Line>> {
+fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<CommentedLine>> {
     let range = extent(text, item)?;
     let comments: BTreeMap<usize, usize> = item
         .descendants_with_tokens()
@@ -62,7 +62,7 @@ fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<Line>> {
         match (code.is_empty(), comment.is_empty()) {
             (true, true) => {}
             (true, false) => above.push(comment),
-            (false, _) => lines.push(Line {
+            (false, _) => lines.push(CommentedLine {
                 code,
                 above: std::mem::take(&mut above),
                 behind: comment,
@@ -84,8 +84,8 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
         .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
         .collect();
     // The new line of each old one.
-    let same = |line: &Line| codes.iter().position(|code| *code == line.code);
-    let similar = |line: &Line| {
+    let same = |line: &CommentedLine| codes.iter().position(|code| *code == line.code);
+    let similar = |line: &CommentedLine| {
         codes
             .iter()
             .position(|code| !code.is_empty() && word(code) == word(&line.code))

@@ -2,7 +2,7 @@
 //! attributes.
 
 use crate::loss::Loss;
-use crate::parts::{self, Parts};
+use crate::parts::{self, ContractParts};
 use runi_model::contract::{Contract, Field};
 use serde_json::Value;
 
@@ -43,19 +43,19 @@ pub(crate) fn losses(format: &str, original: &Contract, reimported: &Contract) -
 }
 
 /// The parts of a field, including its name, which a format may change.
-fn field(field: &Field) -> Parts {
+fn field(field: &Field) -> ContractParts {
     named(&field.name, parts::of_field(field))
 }
 
 /// The parts of a contract, including its name. Defaults are left out, since every contract has them.
-fn contract(contract: &Contract) -> Parts {
+fn contract(contract: &Contract) -> ContractParts {
     let defaults = parts::of_contract(&Contract::new(""));
     let mut parts = parts::of_contract(contract);
     parts.retain(|part, value| defaults.get(part) != Some(value));
     named(&contract.name, parts)
 }
 
-fn named(name: &str, parts: Parts) -> Parts {
+fn named(name: &str, parts: ContractParts) -> ContractParts {
     std::iter::once(("name".to_owned(), Value::from(name)))
         .chain(parts)
         .collect()
@@ -120,7 +120,13 @@ fn items(
     }
 }
 
-fn compare(format: &str, at: &str, original: &Parts, reimported: &Parts, losses: &mut Vec<Loss>) {
+fn compare(
+    format: &str,
+    at: &str,
+    original: &ContractParts,
+    reimported: &ContractParts,
+    losses: &mut Vec<Loss>,
+) {
     for (key, value) in original {
         let what = tag(key);
         let message = match reimported.get(key) {

@@ -7,7 +7,7 @@
 use crate::{Imported, Loss, comments};
 use runi_lang::lower;
 use runi_lang::syntax::write;
-use runi_lang::syntax::write::Unwritable;
+use runi_lang::syntax::write::UnwritablePart;
 use runi_lang::syntax::{FileKind, SyntaxKind, SyntaxNode, fmt, parse};
 use runi_model::contract::{Contract, Field, Key, Reference};
 use runi_model::diagnostics::interop::UNWRITABLE;
@@ -49,7 +49,7 @@ fn is_from_source(earlier: &[Earlier], has_part: impl Fn(&Contract) -> bool) -> 
 pub enum GenerateError {
     /// The contract cannot be written to a file.
     #[error(transparent)]
-    Unwritable(#[from] Unwritable),
+    Unwritable(#[from] UnwritablePart),
     /// The existing file has errors, so the parts that people added cannot be kept.
     #[error("the existing file has errors: {0}")]
     Broken(String),

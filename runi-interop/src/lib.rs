@@ -27,5 +27,5 @@ mod text;
 
 pub use annotate::annotate;
 pub use error::{ExportError, ImportError};
-pub use loss::{Imported, Loss, Note};
+pub use loss::{ImportNote, Imported, Loss};
 pub use names::{contract_name, snake_case, table_contracts};

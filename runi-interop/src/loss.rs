@@ -32,7 +32,7 @@ pub struct Imported {
     /// What the contracts cannot express.
     pub losses: Vec<Loss>,
     /// How certain the guesses are, for samples.
-    pub notes: Vec<Note>,
+    pub notes: Vec<ImportNote>,
     /// The words that mean null in a sample, such as `NA`.
     pub nulls: Vec<String>,
     /// The other arguments that a source needs for a sample, such as `delimiter=";"`.
@@ -41,7 +41,7 @@ pub struct Imported {
 
 /// A guess or a suggestion that the user should review.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Note {
+pub struct ImportNote {
     /// The place, as `Contract` or `Contract.field`. The note can be written there as a comment.
     pub at: String,
     /// A phrase: "every row has a value; 4 distinct values".

@@ -8,7 +8,7 @@ use crate::text;
 use runi_model::contract::{Contract, Field};
 use serde_json::{Map, Value};
 
-pub(crate) type Parts = Map<String, Value>;
+pub(crate) type ContractParts = Map<String, Value>;
 
 /// The parts of a field that its JSON groups below these keys.
 const GROUPS: [(&str, &[&str]); 2] = [
@@ -39,7 +39,7 @@ const CONTRACT_PARTS: &[&str] = &[
 pub(crate) const WITHOUT: &str = "without";
 
 /// All parts of a contract, except for its name and fields.
-pub(crate) fn of_contract(contract: &Contract) -> Parts {
+pub(crate) fn of_contract(contract: &Contract) -> ContractParts {
     let mut all = object(serde_json::to_value(Contract {
         fields: Vec::new(),
         ..contract.clone()
@@ -51,7 +51,7 @@ pub(crate) fn of_contract(contract: &Contract) -> Parts {
 }
 
 /// All parts of a field, except for its name.
-pub(crate) fn of_field(field: &Field) -> Parts {
+pub(crate) fn of_field(field: &Field) -> ContractParts {
     let mut parts = object(serde_json::to_value(field));
     parts.shift_remove("name");
     parts.insert("type".to_owned(), Value::String(text::data_type(&field.ty)));
@@ -63,7 +63,7 @@ pub(crate) fn of_field(field: &Field) -> Parts {
 }
 
 /// The parts that must be added to `back`, which was read back from a format, to get `field`. They can include its name.
-pub(crate) fn missing_field_parts(back: Option<&Field>, field: &Field) -> Parts {
+pub(crate) fn missing_field_parts(back: Option<&Field>, field: &Field) -> ContractParts {
     let native = back.map(of_field).unwrap_or_default();
     named(
         back.map(|back| &*back.name),
@@ -73,7 +73,7 @@ pub(crate) fn missing_field_parts(back: Option<&Field>, field: &Field) -> Parts 
 }
 
 /// The parts that must be added to `back`, which was read back from a format, to get `contract`. They can include its name.
-pub(crate) fn missing_contract_parts(back: &Contract, contract: &Contract) -> Parts {
+pub(crate) fn missing_contract_parts(back: &Contract, contract: &Contract) -> ContractParts {
     named(
         Some(&back.name),
         &contract.name,
@@ -81,7 +81,7 @@ pub(crate) fn missing_contract_parts(back: &Contract, contract: &Contract) -> Pa
     )
 }
 
-fn named(back: Option<&str>, name: &str, mut parts: Parts) -> Parts {
+fn named(back: Option<&str>, name: &str, mut parts: ContractParts) -> ContractParts {
     if back.is_some_and(|back| back != name) {
         parts.insert("name".to_owned(), Value::from(name));
     }
@@ -89,11 +89,11 @@ fn named(back: Option<&str>, name: &str, mut parts: Parts) -> Parts {
 }
 
 /// The parts that must be added to `native` to get `wanted`.
-fn missing(native: &Parts, wanted: &Parts) -> Parts {
+fn missing(native: &ContractParts, wanted: &ContractParts) -> ContractParts {
     let beyond = wanted
         .iter()
         .filter(|(part, value)| native.get(*part) != Some(*value));
-    let mut missing: Parts = beyond
+    let mut missing: ContractParts = beyond
         .map(|(part, value)| (part.clone(), value.clone()))
         .collect();
     let without: Vec<Value> = native
@@ -107,15 +107,18 @@ fn missing(native: &Parts, wanted: &Parts) -> Parts {
     missing
 }
 
-pub(crate) fn single(part: &str, value: &Value) -> Parts {
-    Parts::from_iter([(part.to_owned(), value.clone())])
+pub(crate) fn single(part: &str, value: &Value) -> ContractParts {
+    ContractParts::from_iter([(part.to_owned(), value.clone())])
 }
 
 /// Sets parts of a contract, except for its name and fields.
 ///
 /// # Errors
 /// The name of the invalid part, and the reason.
-pub(crate) fn set_contract(contract: &mut Contract, parts: &Parts) -> Result<(), (String, String)> {
+pub(crate) fn set_contract(
+    contract: &mut Contract,
+    parts: &ContractParts,
+) -> Result<(), (String, String)> {
     let mut all = object(serde_json::to_value(&*contract));
     for (part, value) in parts {
         if part == WITHOUT {
@@ -139,7 +142,7 @@ pub(crate) fn set_contract(contract: &mut Contract, parts: &Parts) -> Result<(),
 ///
 /// # Errors
 /// The name of the invalid part, and the reason.
-pub(crate) fn set_field(field: &mut Field, parts: &Parts) -> Result<(), (String, String)> {
+pub(crate) fn set_field(field: &mut Field, parts: &ContractParts) -> Result<(), (String, String)> {
     for (part, value) in parts {
         let mut all = object(serde_json::to_value(&*field));
         let group = |part: &str| {
@@ -193,7 +196,7 @@ fn names(value: &Value) -> impl Iterator<Item = &str> {
         .filter_map(Value::as_str)
 }
 
-fn object(value: Result<Value, serde_json::Error>) -> Parts {
+fn object(value: Result<Value, serde_json::Error>) -> ContractParts {
     match value {
         Ok(Value::Object(map)) => map,
         _ => Map::new(),

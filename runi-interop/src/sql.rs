@@ -12,7 +12,7 @@ use std::any::TypeId;
 /// Spark's grammar from `sqlparser`, with backslash escapes in strings, which Spark has by default
 /// (<https://spark.apache.org/docs/latest/sql-ref-literals.html#string-literal>).
 #[derive(Debug)]
-struct Spark;
+struct SparkWithEscapes;
 
 /// Delegates to `sqlparser`'s grammar.
 macro_rules! as_spark {
@@ -23,7 +23,7 @@ macro_rules! as_spark {
     };
 }
 
-impl Grammar for Spark {
+impl Grammar for SparkWithEscapes {
     fn dialect(&self) -> TypeId {
         TypeId::of::<SparkSqlDialect>()
     }
@@ -73,7 +73,7 @@ impl Grammar for Spark {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub(crate) enum DdlDialect {
     /// Close to the standard. Also reads most tables of other dialects.
     Generic,
     /// PostgreSQL and compatible databases, such as Redshift.
@@ -87,7 +87,7 @@ pub(crate) enum Dialect {
     Spark,
 }
 
-impl Dialect {
+impl DdlDialect {
     /// Finds a dialect by its name or an alias. The default is `generic`.
     ///
     /// # Errors
@@ -150,7 +150,7 @@ impl Dialect {
             Self::Snowflake => &SnowflakeDialect,
             Self::BigQuery => &BigQueryDialect,
             Self::DuckDb => &DuckDbDialect {},
-            Self::Spark => &Spark,
+            Self::Spark => &SparkWithEscapes,
         }
     }
 

@@ -17,8 +17,8 @@ use runi_model::graph::Graph;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Selector {
-    pub target: Target,
+pub struct ScenarioSelector {
+    pub target: SelectorTarget,
     /// Whether scenarios from which the matches read are selected too.
     pub upstream: bool,
     /// Whether scenarios that read from the matches are selected too.
@@ -26,7 +26,7 @@ pub struct Selector {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Target {
+pub enum SelectorTarget {
     /// A slug, an exact name, or a glob over slugs.
     Name(String),
     Tag(String),
@@ -48,7 +48,7 @@ pub enum SelectError {
     Cycle(Vec<String>),
 }
 
-impl Selector {
+impl ScenarioSelector {
     /// # Errors
     /// [`SelectError::Empty`] if the name is missing.
     pub fn parse(text: &str) -> Result<Self, SelectError> {
@@ -60,16 +60,18 @@ impl Selector {
             .strip_suffix('+')
             .map_or((false, rest), |rest| (true, rest));
         let target = match rest.split_once(':') {
-            Some(("tag", tag)) => Target::Tag(tag.trim_start_matches('@').to_owned()),
-            Some(("layer", layer)) => Target::Layer(layer.to_owned()),
-            Some(("domain", domain)) => Target::Domain(domain.to_owned()),
+            Some(("tag", tag)) => SelectorTarget::Tag(tag.trim_start_matches('@').to_owned()),
+            Some(("layer", layer)) => SelectorTarget::Layer(layer.to_owned()),
+            Some(("domain", domain)) => SelectorTarget::Domain(domain.to_owned()),
             _ => match rest.strip_prefix('@') {
-                Some(tag) => Target::Tag(tag.to_owned()),
-                None => Target::Name(rest.to_owned()),
+                Some(tag) => SelectorTarget::Tag(tag.to_owned()),
+                None => SelectorTarget::Name(rest.to_owned()),
             },
         };
-        let (Target::Name(word) | Target::Tag(word) | Target::Layer(word) | Target::Domain(word)) =
-            &target;
+        let (SelectorTarget::Name(word)
+        | SelectorTarget::Tag(word)
+        | SelectorTarget::Layer(word)
+        | SelectorTarget::Domain(word)) = &target;
         if word.is_empty() {
             return Err(SelectError::Empty(text.to_owned()));
         }
@@ -82,19 +84,19 @@ impl Selector {
 
     fn matches(&self, scenario: &ScenarioFacts) -> bool {
         match &self.target {
-            Target::Name(name) => {
+            SelectorTarget::Name(name) => {
                 let matches_glob =
                     || matcher(name).is_some_and(|glob| glob.is_match(&scenario.slug));
                 scenario.slug == *name
                     || scenario.name == *name
                     || (is_glob(name) && matches_glob())
             }
-            Target::Tag(tag) => scenario
+            SelectorTarget::Tag(tag) => scenario
                 .labels
                 .iter()
                 .any(|label| label.trim_start_matches('@') == tag),
-            Target::Layer(layer) => scenario.layer.as_ref() == Some(layer),
-            Target::Domain(domain) => scenario.domain.as_ref() == Some(domain),
+            SelectorTarget::Layer(layer) => scenario.layer.as_ref() == Some(layer),
+            SelectorTarget::Domain(domain) => scenario.domain.as_ref() == Some(domain),
         }
     }
 }
@@ -119,7 +121,7 @@ pub fn select(
         selected.extend(0..scenarios.len());
     }
     for text in selectors {
-        let selector = Selector::parse(text)?;
+        let selector = ScenarioSelector::parse(text)?;
         let found: Vec<usize> = scenarios
             .iter()
             .enumerate()
@@ -128,10 +130,12 @@ pub fn select(
             .collect();
         if found.is_empty() {
             let near = match &selector.target {
-                Target::Name(name) => {
+                SelectorTarget::Name(name) => {
                     nearest(name, scenarios.iter().map(|s| s.slug.as_str())).map(str::to_owned)
                 }
-                Target::Tag(_) | Target::Layer(_) | Target::Domain(_) => None,
+                SelectorTarget::Tag(_) | SelectorTarget::Layer(_) | SelectorTarget::Domain(_) => {
+                    None
+                }
             };
             return Err(SelectError::NoMatch {
                 selector: text.clone(),

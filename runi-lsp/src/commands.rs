@@ -1,11 +1,11 @@
 //! Previews and tests: their code lenses, their threads, and how their results reach the user.
 
-use crate::project::Project;
-use crate::server::{BUG, Event, Failure, Server, parse};
+use crate::project::EditorProject;
+use crate::server::{BUG, LanguageServer, RequestFailure, ServerEvent, parse};
 use crate::{Job, Outcome, Task};
 use lsp_server::{ErrorCode, RequestId};
 use lsp_types::{CodeLens, CodeLensParams, Command, ExecuteCommandParams, MessageType, Url};
-use runi_lang::ide::{Action, Lens};
+use runi_lang::ide::{LensAction, RunLens};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(crate) const TEST: &str = "runi.test";
 const MAX_RUNNING: usize = 4;
 
 #[derive(Default)]
-pub(crate) struct Running {
+pub(crate) struct RunningJobs {
     /// The title of each result that the editor waits for.
     titles: BTreeMap<RequestId, String>,
     /// The number of threads, also of those whose requests were cancelled.
@@ -43,16 +43,16 @@ struct TestArgument {
     lines: (u32, u32),
 }
 
-pub(crate) fn lenses(project: &Project, path: &str, uri: &Url) -> Vec<CodeLens> {
+pub(crate) fn lenses(project: &EditorProject, path: &str, uri: &Url) -> Vec<CodeLens> {
     let lines = project.lines(path);
-    let convert = |Lens { range, action }| {
+    let convert = |RunLens { range, action }| {
         let (title, command, argument) = match action {
-            Action::Preview(step) => (
+            LensAction::Preview(step) => (
                 "Preview rows".to_owned(),
                 PREVIEW,
                 json!({ "uri": uri, "step": step }),
             ),
-            Action::Tests(count, range) => {
+            LensAction::Tests(count, range) => {
                 let title = if count == 1 {
                     "Run test".to_owned()
                 } else {
@@ -82,7 +82,7 @@ pub(crate) fn lenses(project: &Project, path: &str, uri: &Url) -> Vec<CodeLens> 
         .collect()
 }
 
-impl Server {
+impl LanguageServer {
     pub(crate) fn code_lenses(&self, params: &CodeLensParams) -> Option<Vec<CodeLens>> {
         let (project, path) = self.file(&params.text_document.uri)?;
         Some(lenses(project, &path, &params.text_document.uri))
@@ -93,7 +93,7 @@ impl Server {
         &mut self,
         id: &RequestId,
         params: ExecuteCommandParams,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RequestFailure> {
         let argument = params.arguments.into_iter().next().unwrap_or_default();
         let file = |uri: &Url| {
             let found = self.file(uri).and_then(|(project, path)| {
@@ -132,7 +132,7 @@ impl Server {
                 )
             }
             other => {
-                return Err(Failure(
+                return Err(RequestFailure(
                     ErrorCode::InvalidParams,
                     format!("the command `{other}` is unknown; use `{PREVIEW}` or `{TEST}`"),
                 ));
@@ -148,7 +148,7 @@ impl Server {
                     text: BUG.to_owned(),
                     ok: false,
                 });
-            drop(events.send(Event::Ran(own_id, outcome)));
+            drop(events.send(ServerEvent::Ran(own_id, outcome)));
         };
         let thread = std::thread::Builder::new()
             .stack_size(self.host.stack_size)
@@ -164,7 +164,7 @@ impl Server {
         if self.running.titles.remove(&id).is_some() {
             self.respond(
                 id,
-                Err(Failure(
+                Err(RequestFailure(
                     ErrorCode::RequestCanceled,
                     "the request was cancelled".to_owned(),
                 )),
@@ -212,7 +212,7 @@ impl Server {
     }
 }
 
-impl Running {
+impl RunningJobs {
     /// Writes a result to a file that only the user can read, and that is removed when the server ends.
     fn store(&mut self, text: &str) -> Option<PathBuf> {
         if self.results.is_none() {

@@ -1,13 +1,13 @@
 //! Follows the files that the editor opens, changes and closes, and has them checked.
 
-use crate::lines::Lines;
-use crate::project::Project;
-use crate::server::{BUG, Event, Server};
+use crate::lines::Utf16LineIndex;
+use crate::project::EditorProject;
+use crate::server::{BUG, LanguageServer, ServerEvent};
 use lsp_types::{
     DidChangeTextDocumentParams, DidOpenTextDocumentParams, MessageType, PublishDiagnosticsParams,
     Url,
 };
-use runi_lang::ide::{Analysis, Finished, WholeCheck};
+use runi_lang::ide::{FullCheck, FullCheckResult, WorkspaceAnalysis};
 use runi_lang::workspace::WorkingCopy;
 use runi_lang::workspace::files::Role;
 use runi_model::name::MANIFEST;
@@ -41,11 +41,11 @@ fn lone_name(uri: &Url, language: &str) -> Option<&'static str> {
     }
 }
 
-fn run(check: WholeCheck, now: fn() -> i64) -> Option<Finished> {
+fn run(check: FullCheck, now: fn() -> i64) -> Option<FullCheckResult> {
     catch_unwind(AssertUnwindSafe(|| check.run(now()))).ok()
 }
 
-impl Server {
+impl LanguageServer {
     /// The key of a file's project, and its path there.
     pub(crate) fn place(&self, uri: &Url) -> Option<(Url, String)> {
         self.documents.get(uri).cloned().or_else(|| {
@@ -54,7 +54,7 @@ impl Server {
         })
     }
 
-    pub(crate) fn file(&self, uri: &Url) -> Option<(&Project, String)> {
+    pub(crate) fn file(&self, uri: &Url) -> Option<(&EditorProject, String)> {
         let (key, path) = self.place(uri)?;
         Some((self.projects.get(&key)?, path))
     }
@@ -72,12 +72,13 @@ impl Server {
         if self.projects.contains_key(key) {
             return;
         }
-        let Ok(mut analysis) = Analysis::new(root.clone(), self.host.settings.clone()) else {
+        let Ok(mut analysis) = WorkspaceAnalysis::new(root.clone(), self.host.settings.clone())
+        else {
             return;
         };
         let check = analysis.whole_check();
         self.projects
-            .insert(key.clone(), Project::new(root, analysis));
+            .insert(key.clone(), EditorProject::new(root, analysis));
         if let Some(check) = check {
             let finished = run(check, self.host.now);
             self.finish_check(key, finished);
@@ -130,7 +131,7 @@ impl Server {
         for change in content_changes {
             text = match change.range {
                 Some(range) => {
-                    let range = Lines::new(Arc::clone(&text)).text_range(range);
+                    let range = Utf16LineIndex::new(Arc::clone(&text)).text_range(range);
                     [
                         &text[..usize::from(range.start())],
                         change.text.as_str(),
@@ -172,7 +173,7 @@ impl Server {
     pub(crate) fn did_change_files(&mut self) {
         self.disk_changed(PAUSE);
         // A new `Runi.toml` may have made a workspace around an open file.
-        let has_moved = |uri: &Url, project: &Project| {
+        let has_moved = |uri: &Url, project: &EditorProject| {
             workspace_of(uri).is_some_and(|(root, _)| project.root != Some(root))
         };
         let mut moved = Vec::new();
@@ -203,7 +204,7 @@ impl Server {
 
     /// Checks what was typed.
     pub(crate) fn check_buffers(&mut self) {
-        let of_project = |project: &mut Project| {
+        let of_project = |project: &mut EditorProject| {
             let paths = project.analysis.check_buffers();
             project.news(paths)
         };
@@ -228,7 +229,7 @@ impl Server {
             project.is_checking = true;
             let (key, events, now) = (key.clone(), self.events.clone(), self.host.now);
             self.pool.spawn(move || {
-                drop(events.send(Event::Checked(key, run(check, now).map(Box::new))))
+                drop(events.send(ServerEvent::Checked(key, run(check, now).map(Box::new))))
             });
         }
         self.projects
@@ -239,7 +240,7 @@ impl Server {
     }
 
     /// `finished` is `None` after a panic.
-    pub(crate) fn finish_check(&mut self, key: &Url, finished: Option<Finished>) {
+    pub(crate) fn finish_check(&mut self, key: &Url, finished: Option<FullCheckResult>) {
         let Some(project) = self.projects.get_mut(key) else {
             return;
         };

@@ -1,8 +1,8 @@
 //! Proposes changes of text: code actions, rename and formatting.
 
 use crate::commands;
-use crate::project::Project;
-use crate::server::Server;
+use crate::project::EditorProject;
+use crate::server::LanguageServer;
 use lsp_types::{
     CodeAction, CodeActionKind, CodeActionParams, DocumentFormattingParams, MessageType, Range,
     RenameParams, TextDocumentPositionParams, TextEdit, Url, WorkspaceEdit,
@@ -14,7 +14,7 @@ pub(crate) const FIX_ALL: &str = "source.fixAll.runi";
 
 const NOT_OURS: &str = "this is not a contract or a feature of a workspace";
 
-fn workspace_edit(project: &Project, edits: &[Edit]) -> WorkspaceEdit {
+fn workspace_edit(project: &EditorProject, edits: &[Edit]) -> WorkspaceEdit {
     let mut changes: HashMap<Url, Vec<TextEdit>> = HashMap::new();
     for of_file in edits.chunk_by(|a, b| a.path == b.path) {
         let Some((uri, lines)) = of_file
@@ -32,7 +32,7 @@ fn workspace_edit(project: &Project, edits: &[Edit]) -> WorkspaceEdit {
     WorkspaceEdit::new(changes)
 }
 
-impl Server {
+impl LanguageServer {
     pub(crate) fn formatting(&self, params: &DocumentFormattingParams) -> Option<Vec<TextEdit>> {
         let (project, path) = self.file(&params.text_document.uri)?;
         Some(

@@ -5,7 +5,7 @@ use runi_lang::ide::difference;
 use runi_model::diagnostic::{TextRange, TextSize};
 use std::sync::Arc;
 
-pub(crate) struct Lines {
+pub(crate) struct Utf16LineIndex {
     text: Arc<str>,
     starts: Vec<usize>,
     /// The offset of each character outside of ASCII, and how many more bytes than code units the text has up to its end. With these, a
@@ -13,7 +13,7 @@ pub(crate) struct Lines {
     wide: Vec<(usize, usize)>,
 }
 
-impl Lines {
+impl Utf16LineIndex {
     /// Lines end with `\n`, `\r\n` or `\r`.
     pub(crate) fn new(text: Arc<str>) -> Self {
         let bytes = text.as_bytes();

@@ -1,20 +1,20 @@
 //! One workspace, or one file without a workspace, and the diagnostics that the editor has of it.
 
-use crate::lines::Lines;
+use crate::lines::Utf16LineIndex;
 use lsp_types::{
     CodeDescription, DiagnosticRelatedInformation, DiagnosticSeverity, Location, NumberOrString,
     PublishDiagnosticsParams, Url,
 };
-use runi_lang::ide::Analysis;
+use runi_lang::ide::WorkspaceAnalysis;
 use runi_model::diagnostic::{Diagnostic, Severity, TextRange};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-pub(crate) struct Project {
+pub(crate) struct EditorProject {
     /// `None` for a file without a workspace.
     pub(crate) root: Option<PathBuf>,
-    pub(crate) analysis: Analysis,
+    pub(crate) analysis: WorkspaceAnalysis,
     /// The open files by path: the address as the editor writes it, and the version.
     pub(crate) open: BTreeMap<String, (Url, i32)>,
     /// When the next whole check may begin.
@@ -25,8 +25,8 @@ pub(crate) struct Project {
     published: BTreeMap<String, PublishDiagnosticsParams>,
 }
 
-impl Project {
-    pub(crate) fn new(root: Option<PathBuf>, analysis: Analysis) -> Self {
+impl EditorProject {
+    pub(crate) fn new(root: Option<PathBuf>, analysis: WorkspaceAnalysis) -> Self {
         Self {
             root,
             analysis,
@@ -50,12 +50,12 @@ impl Project {
             .or_else(|| Url::from_file_path(self.root.as_ref()?.join(path)).ok())
     }
 
-    pub(crate) fn lines(&self, path: &str) -> Lines {
+    pub(crate) fn lines(&self, path: &str) -> Utf16LineIndex {
         let text = self.analysis.text(path).unwrap_or_default();
         if self.open.contains_key(path) {
-            Lines::new(text)
+            Utf16LineIndex::new(text)
         } else {
-            Lines::of_disk(text)
+            Utf16LineIndex::of_disk(text)
         }
     }
 
@@ -107,7 +107,11 @@ impl Project {
     }
 
     /// `lines` are those of its file.
-    pub(crate) fn diagnostic(&self, found: &Diagnostic, lines: &Lines) -> lsp_types::Diagnostic {
+    pub(crate) fn diagnostic(
+        &self,
+        found: &Diagnostic,
+        lines: &Utf16LineIndex,
+    ) -> lsp_types::Diagnostic {
         let mut message = found.message.clone();
         let label = Some(found.label.clone()).filter(|label| !label.is_empty());
         let notes = found.notes.iter().map(|note| format!("note: {note}"));

@@ -1,19 +1,22 @@
 //! Answers questions: hover, completion, definitions, references and symbols.
 
-use crate::lines::Lines;
-use crate::project::Project;
-use crate::server::Server;
+use crate::lines::Utf16LineIndex;
+use crate::project::EditorProject;
+use crate::server::LanguageServer;
 use lsp_types::{
     CompletionItem, CompletionItemKind, CompletionItemLabelDetails, DocumentSymbolParams, Hover,
     HoverContents, Location, MarkupContent, MarkupKind, ReferenceParams, SymbolKind,
     TextDocumentPositionParams, WorkspaceSymbolParams,
 };
-use runi_lang::ide::{Completion, Item, Kind};
+use runi_lang::ide::{Completion, OutlineItem, OutlineKind};
 use runi_model::diagnostic::TextSize;
 use serde_json::{Value, json};
 
-impl Server {
-    fn cursor(&self, at: &TextDocumentPositionParams) -> Option<(&Project, String, TextSize)> {
+impl LanguageServer {
+    fn cursor(
+        &self,
+        at: &TextDocumentPositionParams,
+    ) -> Option<(&EditorProject, String, TextSize)> {
         let (project, path) = self.file(&at.text_document.uri)?;
         let offset = project.lines(&path).offset(at.position);
         Some((project, path, offset))
@@ -138,7 +141,7 @@ impl Server {
     }
 }
 
-fn nested(item: &Item, lines: &Lines) -> Value {
+fn nested(item: &OutlineItem, lines: &Utf16LineIndex) -> Value {
     json!({
         "name": item.name,
         "detail": item.detail,
@@ -149,21 +152,21 @@ fn nested(item: &Item, lines: &Lines) -> Value {
     })
 }
 
-fn flat(item: &Item, location: &Location) -> Value {
+fn flat(item: &OutlineItem, location: &Location) -> Value {
     json!({ "name": item.name, "kind": kinds(item.kind).0, "location": location })
 }
 
-fn kinds(kind: Kind) -> (SymbolKind, CompletionItemKind) {
+fn kinds(kind: OutlineKind) -> (SymbolKind, CompletionItemKind) {
     match kind {
-        Kind::Contract => (SymbolKind::INTERFACE, CompletionItemKind::INTERFACE),
-        Kind::Column => (SymbolKind::FIELD, CompletionItemKind::FIELD),
-        Kind::Scenario => (SymbolKind::CLASS, CompletionItemKind::CLASS),
-        Kind::Step | Kind::Test => (SymbolKind::METHOD, CompletionItemKind::METHOD),
-        Kind::Table => (SymbolKind::VARIABLE, CompletionItemKind::VARIABLE),
-        Kind::Keyword => (SymbolKind::KEY, CompletionItemKind::KEYWORD),
-        Kind::Argument => (SymbolKind::PROPERTY, CompletionItemKind::PROPERTY),
-        Kind::Value => (SymbolKind::CONSTANT, CompletionItemKind::VALUE),
-        Kind::Function => (SymbolKind::FUNCTION, CompletionItemKind::FUNCTION),
+        OutlineKind::Contract => (SymbolKind::INTERFACE, CompletionItemKind::INTERFACE),
+        OutlineKind::Column => (SymbolKind::FIELD, CompletionItemKind::FIELD),
+        OutlineKind::Scenario => (SymbolKind::CLASS, CompletionItemKind::CLASS),
+        OutlineKind::Step | OutlineKind::Test => (SymbolKind::METHOD, CompletionItemKind::METHOD),
+        OutlineKind::Table => (SymbolKind::VARIABLE, CompletionItemKind::VARIABLE),
+        OutlineKind::Keyword => (SymbolKind::KEY, CompletionItemKind::KEYWORD),
+        OutlineKind::Argument => (SymbolKind::PROPERTY, CompletionItemKind::PROPERTY),
+        OutlineKind::Value => (SymbolKind::CONSTANT, CompletionItemKind::VALUE),
+        OutlineKind::Function => (SymbolKind::FUNCTION, CompletionItemKind::FUNCTION),
     }
 }
 

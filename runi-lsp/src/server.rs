@@ -1,11 +1,11 @@
 //! The loop of the server, and the beginning and the end of a session.
 
-use crate::commands::{self, Running};
-use crate::project::Project;
+use crate::commands::{self, RunningJobs};
+use crate::project::EditorProject;
 use crate::{Host, Outcome, edits, transport};
 use lsp_server::{ErrorCode, Message, Notification, Request, RequestId, Response};
 use lsp_types::{MessageType, ShowMessageParams, Url};
-use runi_lang::ide::Finished;
+use runi_lang::ide::FullCheckResult;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -18,45 +18,45 @@ use std::time::{Duration, Instant};
 pub(crate) const BUG: &str =
     "this is a bug in Runi, and the log of the language server says where; please report it";
 
-pub(crate) enum Event {
+pub(crate) enum ServerEvent {
     Message(Message),
     /// The answer to an invalid message.
     Refusal(Value),
     EndOfInput,
     /// The result of a project's whole check. `None` after a panic.
-    Checked(Url, Option<Box<Finished>>),
+    Checked(Url, Option<Box<FullCheckResult>>),
     Ran(RequestId, Outcome),
 }
 
 /// Why a request has no result.
-pub(crate) struct Failure(pub(crate) ErrorCode, pub(crate) String);
+pub(crate) struct RequestFailure(pub(crate) ErrorCode, pub(crate) String);
 
-impl From<String> for Failure {
+impl From<String> for RequestFailure {
     fn from(reason: String) -> Self {
         Self(ErrorCode::RequestFailed, reason)
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum LifecyclePhase {
     Starting,
     Serving,
     ShutDown,
 }
 
-pub(crate) struct Server {
+pub(crate) struct LanguageServer {
     pub(crate) host: Host,
-    pub(crate) events: Sender<Event>,
+    pub(crate) events: Sender<ServerEvent>,
     /// The threads of whole checks.
     pub(crate) pool: rayon::ThreadPool,
     /// By the address of their directories, or of their only files.
-    pub(crate) projects: BTreeMap<Url, Project>,
+    pub(crate) projects: BTreeMap<Url, EditorProject>,
     /// The project and the path of each open file.
     pub(crate) documents: BTreeMap<Url, (Url, String)>,
-    pub(crate) running: Running,
+    pub(crate) running: RunningJobs,
     /// The parameters of `initialize`.
     client: Value,
-    phase: Phase,
+    phase: LifecyclePhase,
     outbox: Vec<Message>,
     asked: i32,
 }
@@ -91,20 +91,20 @@ fn answer_messages(
     std::thread::Builder::new().spawn(move || {
         let mut input = BufReader::new(input);
         let read = std::iter::from_fn(|| transport::read(&mut input))
-            .map(|read| read.map_or_else(Event::Refusal, Event::Message));
-        read.chain([Event::EndOfInput])
+            .map(|read| read.map_or_else(ServerEvent::Refusal, ServerEvent::Message));
+        read.chain([ServerEvent::EndOfInput])
             .all(|event| sender.send(event).is_ok())
     })?;
     let pool = thread_pool(&host)?;
-    let mut server = Server {
+    let mut server = LanguageServer {
         host,
         events,
         pool,
         projects: BTreeMap::new(),
         documents: BTreeMap::new(),
-        running: Running::default(),
+        running: RunningJobs::default(),
         client: Value::Null,
-        phase: Phase::Starting,
+        phase: LifecyclePhase::Starting,
         outbox: Vec::new(),
         asked: 0,
     };
@@ -113,46 +113,46 @@ fn answer_messages(
             Ok(event) => Some(event),
             // Keys that have arrived together are checked together.
             Err(_) => {
-                server.guarded(Server::check_buffers);
+                server.guarded(LanguageServer::check_buffers);
                 server.write(&mut output)?;
                 server.wait(&receiver)
             }
         };
         match event {
-            Some(Event::EndOfInput) => break,
-            Some(Event::Message(Message::Notification(notification)))
+            Some(ServerEvent::EndOfInput) => break,
+            Some(ServerEvent::Message(Message::Notification(notification)))
                 if notification.method == "exit" =>
             {
                 break;
             }
-            Some(Event::Message(Message::Notification(notification))) => {
+            Some(ServerEvent::Message(Message::Notification(notification))) => {
                 server.notification(notification)
             }
-            Some(Event::Message(Message::Request(request))) => server.request(request),
-            Some(Event::Refusal(refusal)) => transport::write_refusal(&mut output, &refusal)?,
-            Some(Event::Checked(project, finished)) => {
+            Some(ServerEvent::Message(Message::Request(request))) => server.request(request),
+            Some(ServerEvent::Refusal(refusal)) => transport::write_refusal(&mut output, &refusal)?,
+            Some(ServerEvent::Checked(project, finished)) => {
                 server.guarded(|server| server.finish_check(&project, finished.map(|one| *one)));
             }
-            Some(Event::Ran(id, outcome)) => server.finish_command(id, outcome),
-            Some(Event::Message(Message::Response(_))) | None => {}
+            Some(ServerEvent::Ran(id, outcome)) => server.finish_command(id, outcome),
+            Some(ServerEvent::Message(Message::Response(_))) | None => {}
         }
         server.write(&mut output)?;
     }
-    Ok(server.phase == Phase::ShutDown)
+    Ok(server.phase == LifecyclePhase::ShutDown)
 }
 
-pub(crate) fn parse<P: DeserializeOwned>(params: Value) -> Result<P, Failure> {
+pub(crate) fn parse<P: DeserializeOwned>(params: Value) -> Result<P, RequestFailure> {
     serde_json::from_value(params).map_err(|error| {
-        Failure(
+        RequestFailure(
             ErrorCode::InvalidParams,
             format!("the parameters are invalid: {error}"),
         )
     })
 }
 
-impl Server {
+impl LanguageServer {
     /// Starts the whole checks that are due, and waits for an event or for the next such check.
-    fn wait(&mut self, receiver: &Receiver<Event>) -> Option<Event> {
+    fn wait(&mut self, receiver: &Receiver<ServerEvent>) -> Option<ServerEvent> {
         let Some(due) = self.start_checks() else {
             return receiver.recv().ok();
         };
@@ -207,13 +207,13 @@ impl Server {
         );
     }
 
-    pub(crate) fn respond(&mut self, id: RequestId, result: Result<Value, Failure>) {
+    pub(crate) fn respond(&mut self, id: RequestId, result: Result<Value, RequestFailure>) {
         self.outbox.push(Message::Response(match result {
             Ok(value) => Response {
                 id,
                 response_result: Ok(value),
             },
-            Err(Failure(code, message)) => Response::new_err(id, code as i32, message),
+            Err(RequestFailure(code, message)) => Response::new_err(id, code as i32, message),
         }));
     }
 
@@ -230,42 +230,42 @@ impl Server {
     fn request(&mut self, Request { id, method, params }: Request) {
         self.guarded(Self::check_buffers);
         let result = self.guarded(|server| match (server.phase, method.as_str()) {
-            (Phase::Starting, "initialize") => {
-                (server.client, server.phase) = (params, Phase::Serving);
+            (LifecyclePhase::Starting, "initialize") => {
+                (server.client, server.phase) = (params, LifecyclePhase::Serving);
                 Ok(Some(capabilities()))
             }
-            (Phase::Starting, _) => Err(Failure(
+            (LifecyclePhase::Starting, _) => Err(RequestFailure(
                 ErrorCode::ServerNotInitialized,
                 "send `initialize` first".to_owned(),
             )),
-            (Phase::Serving, "initialize") => Err(Failure(
+            (LifecyclePhase::Serving, "initialize") => Err(RequestFailure(
                 ErrorCode::InvalidRequest,
                 "the server is initialized already".to_owned(),
             )),
-            (Phase::ShutDown, _) => Err(Failure(
+            (LifecyclePhase::ShutDown, _) => Err(RequestFailure(
                 ErrorCode::InvalidRequest,
                 "the server is shut down; send `exit`".to_owned(),
             )),
-            (Phase::Serving, "shutdown") => {
-                server.phase = Phase::ShutDown;
+            (LifecyclePhase::Serving, "shutdown") => {
+                server.phase = LifecyclePhase::ShutDown;
                 Ok(Some(Value::Null))
             }
-            (Phase::Serving, "workspace/executeCommand") => {
+            (LifecyclePhase::Serving, "workspace/executeCommand") => {
                 server.start_command(&id, parse(params)?).map(|()| None)
             }
-            (Phase::Serving, method) => server.answer(method, params).map(Some),
+            (LifecyclePhase::Serving, method) => server.answer(method, params).map(Some),
         });
         let result = result.unwrap_or_else(|| {
             // The panic may have left half of a change, which a whole check replaces.
             self.disk_changed(Duration::ZERO);
-            Err(Failure(ErrorCode::InternalError, BUG.to_owned()))
+            Err(RequestFailure(ErrorCode::InternalError, BUG.to_owned()))
         });
         if let Some(result) = result.transpose() {
             self.respond(id, result);
         }
     }
 
-    fn answer(&mut self, method: &str, params: Value) -> Result<Value, Failure> {
+    fn answer(&mut self, method: &str, params: Value) -> Result<Value, RequestFailure> {
         Ok(match method {
             "textDocument/hover" => json!(self.hover(&parse(params)?)),
             "textDocument/completion" => json!(self.completion(&parse(params)?)),
@@ -280,7 +280,7 @@ impl Server {
             "textDocument/codeLens" => json!(self.code_lenses(&parse(params)?)),
             "runi/status" => self.status(),
             _ => {
-                return Err(Failure(
+                return Err(RequestFailure(
                     ErrorCode::MethodNotFound,
                     format!("the method `{method}` is unknown"),
                 ));
@@ -289,7 +289,7 @@ impl Server {
     }
 
     fn status(&self) -> Value {
-        let of_project = |(uri, project): (&Url, &Project)| {
+        let of_project = |(uri, project): (&Url, &EditorProject)| {
             let work = project.analysis.last_work();
             let last_edit = json!({ "parsed": work.parsed, "checked": work.checked, "diskCalls": work.disk_calls });
             json!({ "uri": uri, "busy": project.is_checking || project.due.is_some(), "lastEdit": last_edit })
@@ -298,7 +298,7 @@ impl Server {
     }
 
     fn notification(&mut self, Notification { method, params }: Notification) {
-        if self.phase != Phase::Serving {
+        if self.phase != LifecyclePhase::Serving {
             return;
         }
         let result = self.guarded(|server| {
@@ -321,7 +321,7 @@ impl Server {
             }
             Ok(())
         });
-        if let Some(Err(Failure(_, reason))) = result {
+        if let Some(Err(RequestFailure(_, reason))) = result {
             self.notify(
                 "window/logMessage",
                 json!({ "type": MessageType::WARNING, "message": format!("`{method}` was ignored: {reason}") }),

@@ -19,7 +19,7 @@ pub(crate) const HIDDEN: &str = "hidden";
 pub struct Catalog {
     /// The scenarios, and then a pipeline that reads each output.
     pub(crate) pipelines: Vec<Pipeline>,
-    pub(crate) tables: BTreeMap<String, Entry>,
+    pub(crate) tables: BTreeMap<String, CatalogTable>,
     /// The sources and steps of each scenario, in order.
     pub(crate) scenarios: BTreeMap<String, Vec<String>>,
     /// Whether columns are hidden although their own contract has no label.
@@ -30,7 +30,7 @@ pub struct Catalog {
 }
 
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct CatalogTable {
     /// The position in [`Catalog::pipelines`].
     pub pipeline: usize,
     pub node: Node,
@@ -107,7 +107,7 @@ impl Catalog {
         for pipeline in &catalog.pipelines {
             for (at, sink) in pipeline.sinks.iter().enumerate() {
                 let node = output(pipeline, sink);
-                let entry = Entry {
+                let entry = CatalogTable {
                     pipeline: catalog.pipelines.len() + readers.len(),
                     node: node.clone(),
                     kind: "output",
@@ -162,7 +162,7 @@ impl Catalog {
     }
 
     fn new(pipelines: Vec<Pipeline>, options: RunOptions) -> Self {
-        let mut found: Vec<(String, String, Entry)> = Vec::new();
+        let mut found: Vec<(String, String, CatalogTable)> = Vec::new();
         for (at, pipeline) in pipelines.iter().enumerate() {
             for node in &pipeline.nodes {
                 let is_named = |other: &&Node| view(other) == view(node);
@@ -182,7 +182,7 @@ impl Catalog {
                 found.push((
                     node.name.clone(),
                     pipeline.slug.clone(),
-                    Entry {
+                    CatalogTable {
                         pipeline: at,
                         node: last.clone(),
                         kind,
@@ -207,10 +207,10 @@ impl Catalog {
 
     /// Adds tables, each with its name and its scenario. If different ones have the same name, it gets their scenarios as a prefix. Returns the
     /// scenario and the final name of each.
-    fn add(&mut self, found: Vec<(String, String, Entry)>) -> Vec<(String, String)> {
+    fn add(&mut self, found: Vec<(String, String, CatalogTable)>) -> Vec<(String, String)> {
         let mut first: BTreeMap<&str, &Node> = BTreeMap::new();
         let mut ambiguous = BTreeSet::new();
-        for (name, _, Entry { node, .. }) in &found {
+        for (name, _, CatalogTable { node, .. }) in &found {
             let is_same = |other: &Node| is_same_source(node, other);
             if first
                 .insert(name, node)
@@ -357,12 +357,12 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
 
 /// The columns of a table.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Columns {
+pub(crate) struct CatalogColumns {
     pub all: Vec<Column>,
     pub sensitive: Vec<String>,
 }
 
-impl Columns {
+impl CatalogColumns {
     pub(crate) fn of(node: &Node) -> Self {
         Self {
             all: node.schema.columns.clone(),

@@ -3,9 +3,9 @@
 //! For the compiler, each table of the catalog is a source whose contract has the same columns and hides the same ones. So the cost of a line does not
 //! depend on the size of the workspace.
 
-use crate::catalog::{Catalog, Columns, Entry, HIDDEN, ancestors};
+use crate::catalog::{Catalog, CatalogColumns, CatalogTable, HIDDEN, ancestors};
 use crate::error::Error;
-use crate::select::{Order, Select};
+use crate::select::{SelectBuilder, SelectOrder};
 use runi_engine::sql::DataFusionEngine;
 use runi_lang::syntax::write;
 use runi_lang::workspace::plugin::Installed;
@@ -21,15 +21,15 @@ use std::sync::Arc;
 const FEATURE: &str = "features/session.dsl";
 
 #[derive(Debug, Clone)]
-pub(crate) struct Step {
+pub(crate) struct ChainStep {
     pub name: String,
     pub sql: String,
     /// The tables and steps that it reads.
     pub reads: Vec<String>,
-    pub columns: Columns,
+    pub columns: CatalogColumns,
 }
 
-impl Step {
+impl ChainStep {
     /// As a scenario has it.
     pub(crate) fn text(&self) -> String {
         format!(
@@ -41,14 +41,14 @@ impl Step {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Chain {
+pub(crate) struct StepChain {
     pub catalog: Arc<Catalog>,
-    pub steps: Vec<Step>,
+    pub steps: Vec<ChainStep>,
 }
 
 /// All nodes that the rows of one of them need.
 #[derive(Debug)]
-pub(crate) struct Plan {
+pub(crate) struct ChainPlan {
     pub pipeline: Pipeline,
     pub node: Node,
 }
@@ -57,11 +57,11 @@ pub(crate) fn engine() -> Arc<dyn SqlEngine> {
     Arc::<DataFusionEngine>::clone(DataFusionEngine::shared())
 }
 
-impl Chain {
+impl StepChain {
     /// The columns of a table or a step.
-    pub(crate) fn columns(&self, name: &str) -> Columns {
+    pub(crate) fn columns(&self, name: &str) -> CatalogColumns {
         let mut columns = match self.catalog.tables.get(name) {
-            Some(entry) => Columns::of(&entry.node),
+            Some(entry) => CatalogColumns::of(&entry.node),
             None => self
                 .steps
                 .iter()
@@ -99,47 +99,57 @@ impl Chain {
     }
 
     /// Makes a step of a `select`, unless it changes nothing and gets no name. Returns a `select` that reads it.
-    pub(crate) fn close(&mut self, select: &Select, name: Option<&str>) -> Result<Select, Error> {
+    pub(crate) fn close(
+        &mut self,
+        select: &SelectBuilder,
+        name: Option<&str>,
+    ) -> Result<SelectBuilder, Error> {
         if !select.is_changed && name.is_none() {
             return Ok(select.clone());
         }
         let node = self.push(select, name)?.node;
-        let (columns, from) = (Columns::of(&node), node.name);
+        let (columns, from) = (CatalogColumns::of(&node), node.name);
         let order = match &select.order {
-            Order::By(_, keys) if keys.iter().any(|key| columns.get(key).is_none()) => Order::Lost,
+            SelectOrder::By(_, keys) if keys.iter().any(|key| columns.get(key).is_none()) => {
+                SelectOrder::Lost
+            }
             order => order.clone(),
         };
-        Ok(Select {
+        Ok(SelectBuilder {
             from,
             alias: name.unwrap_or(&select.alias).to_owned(),
             order,
             is_value: select.is_value,
-            ..Select::default()
+            ..SelectBuilder::default()
         })
     }
 
     /// Adds a step, and checks it.
-    pub(crate) fn push(&mut self, select: &Select, name: Option<&str>) -> Result<Plan, Error> {
+    pub(crate) fn push(
+        &mut self,
+        select: &SelectBuilder,
+        name: Option<&str>,
+    ) -> Result<ChainPlan, Error> {
         let name = self.free_name(name);
-        self.steps.push(Step {
+        self.steps.push(ChainStep {
             name: name.clone(),
             sql: select.sql(),
             reads: select.reads(),
-            columns: Columns::default(),
+            columns: CatalogColumns::default(),
         });
         let (plan, reads) = self.compile(&name)?;
         if let Some(step) = self.steps.last_mut() {
-            (step.columns, step.reads) = (Columns::of(&plan.node), reads);
+            (step.columns, step.reads) = (CatalogColumns::of(&plan.node), reads);
         }
         Ok(plan)
     }
 
     /// How the rows of a `select` are computed.
-    pub(crate) fn plan(&self, select: &Select) -> Result<Plan, Error> {
+    pub(crate) fn plan(&self, select: &SelectBuilder) -> Result<ChainPlan, Error> {
         match self.catalog.tables.get(&select.from) {
             _ if select.is_changed => self.clone().push(select, None),
             Some(entry) => {
-                let mut graft = Graft::default();
+                let mut graft = PipelineMerger::default();
                 let id = graft.table(&self.catalog, entry);
                 graft.plan(id, &self.catalog)
             }
@@ -148,7 +158,10 @@ impl Chain {
     }
 
     /// The tables and the steps that lead to a table or a step, including itself.
-    pub(crate) fn leading_to(&self, name: &str) -> (Vec<(&String, &Entry)>, Vec<&Step>) {
+    pub(crate) fn leading_to(
+        &self,
+        name: &str,
+    ) -> (Vec<(&String, &CatalogTable)>, Vec<&ChainStep>) {
         let mut needed = BTreeSet::from([name]);
         let mut steps = Vec::new();
         for step in self.steps.iter().rev() {
@@ -167,7 +180,7 @@ impl Chain {
     }
 
     /// The plan of a step, and what it really reads.
-    fn compile(&self, name: &str) -> Result<(Plan, Vec<String>), Error> {
+    fn compile(&self, name: &str) -> Result<(ChainPlan, Vec<String>), Error> {
         let (tables, steps) = self.leading_to(name);
         let mut feature = "Feature: Session\n\nScenario: Session\n".to_owned();
         let mut contracts = Vec::new();
@@ -237,7 +250,7 @@ impl Chain {
             .and_then(|mut pipelines| pipelines.pop())
             .ok_or_else(only_sql)?;
         let last = compiled.nodes.last().ok_or_else(only_sql)?;
-        let (mut graft, mut ids) = (Graft::default(), BTreeMap::new());
+        let (mut graft, mut ids) = (PipelineMerger::default(), BTreeMap::new());
         for node in ancestors(&compiled, last.id)
             .into_iter()
             .filter_map(|at| compiled.nodes.get(at))
@@ -268,7 +281,7 @@ impl Chain {
     }
 
     /// Whether a table has a sensitive column that none of its sources has.
-    fn has_computed_secrets(&self, entry: &Entry) -> bool {
+    fn has_computed_secrets(&self, entry: &CatalogTable) -> bool {
         let nodes = || {
             self.catalog
                 .pipelines
@@ -290,7 +303,7 @@ fn is_declarable(ty: &DataType) -> bool {
     !matches!(ty, DataType::Interval | DataType::Null)
 }
 
-fn stand_in(name: &str, columns: &Columns) -> Contract {
+fn stand_in(name: &str, columns: &CatalogColumns) -> Contract {
     let mut contract = Contract::new(name);
     for column in &columns.all {
         let mut field = Field::new(&column.name, column.ty.clone());
@@ -305,20 +318,24 @@ fn stand_in(name: &str, columns: &Columns) -> Contract {
 
 /// Collects nodes of several pipelines in one.
 #[derive(Debug, Default)]
-struct Graft {
+struct PipelineMerger {
     nodes: Vec<Node>,
     /// The new ids of the nodes of each pipeline of the catalog.
     ids: BTreeMap<usize, BTreeMap<NodeId, NodeId>>,
 }
 
 /// How the rows of a node of a pipeline are computed, without its other nodes.
-pub(crate) fn pruned(pipeline: &Pipeline, id: NodeId, catalog: &Catalog) -> Result<Plan, Error> {
-    let mut graft = Graft::default();
+pub(crate) fn pruned(
+    pipeline: &Pipeline,
+    id: NodeId,
+    catalog: &Catalog,
+) -> Result<ChainPlan, Error> {
+    let mut graft = PipelineMerger::default();
     let id = graft.with_ancestors(0, pipeline, id);
     graft.plan(id, catalog)
 }
 
-impl Graft {
+impl PipelineMerger {
     /// `ids` has the new ids of its inputs.
     fn add(&mut self, node: &Node, ids: &BTreeMap<NodeId, NodeId>) -> NodeId {
         let id = NodeId(u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
@@ -351,7 +368,7 @@ impl Graft {
         id
     }
 
-    fn table(&mut self, catalog: &Catalog, entry: &Entry) -> NodeId {
+    fn table(&mut self, catalog: &Catalog, entry: &CatalogTable) -> NodeId {
         let Some(pipeline) = catalog.pipelines.get(entry.pipeline) else {
             return entry.node.id;
         };
@@ -394,7 +411,7 @@ impl Graft {
         )
     }
 
-    fn plan(self, id: NodeId, catalog: &Catalog) -> Result<Plan, Error> {
+    fn plan(self, id: NodeId, catalog: &Catalog) -> Result<ChainPlan, Error> {
         let node = self
             .nodes
             .get(id.index())
@@ -405,7 +422,7 @@ impl Graft {
             .first()
             .map(|first| first.environment.clone())
             .unwrap_or_default();
-        Ok(Plan {
+        Ok(ChainPlan {
             pipeline: Pipeline {
                 nodes: self.nodes,
                 ..Pipeline::new("Session", Origin::default(), environment)

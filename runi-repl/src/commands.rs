@@ -1,14 +1,14 @@
 //! The lines that start with `:`.
 
-use crate::catalog::{Columns, view};
+use crate::catalog::{CatalogColumns, view};
 use crate::error::Error;
 use crate::export::Host;
 use crate::operations::{OPERATIONS, table};
-use crate::rows::{self, Rows, Stop, Wanted};
-use crate::select::Select;
-use crate::session::{Note, Output, Reply, Session};
+use crate::rows::{self, PreviewRows, RowRequest, StopCondition};
+use crate::select::SelectBuilder;
+use crate::session::{Note, Output, ReplReply, Session};
 use runi_model::text::{number, plural};
-use runi_test::table::Table;
+use runi_test::table::TestTable;
 use std::fmt::Write;
 
 /// The name of each command, its argument, and what it does.
@@ -42,16 +42,16 @@ fn help() -> String {
     text
 }
 
-fn list<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Reply {
+fn list<const N: usize>(columns: [&str; N], rows: impl Iterator<Item = [String; N]>) -> ReplReply {
     let rows = rows.map(|row| row.map(Some).to_vec()).collect();
-    let table = Table {
+    let table = TestTable {
         columns: columns.map(str::to_owned).to_vec(),
         rows,
-        ..Table::default()
+        ..TestTable::default()
     };
-    Output::Rows(Rows {
+    Output::Rows(PreviewRows {
         table,
-        ..Rows::default()
+        ..PreviewRows::default()
     })
     .into()
 }
@@ -76,8 +76,8 @@ impl Session {
         &mut self,
         line: &str,
         host: &dyn Host,
-        stop: Stop<'_>,
-    ) -> Result<Reply, Error> {
+        stop: StopCondition<'_>,
+    ) -> Result<ReplReply, Error> {
         let (name, argument) = line
             .split_once(char::is_whitespace)
             .map_or((line, ""), |(name, argument)| (name, argument.trim()));
@@ -111,7 +111,7 @@ impl Session {
             }
             "limit" => {
                 self.limit = count(argument)?;
-                Ok(Reply::default())
+                Ok(ReplReply::default())
             }
             "record" => self.record(
                 if argument.is_empty() {
@@ -131,7 +131,7 @@ impl Session {
                     .map(|step| step.text())
                     .collect();
                 Ok(Output::Text(if text.is_empty() {
-                    Select::of(&last).sql()
+                    SelectBuilder::of(&last).sql()
                 } else {
                     text
                 })
@@ -148,7 +148,7 @@ impl Session {
         }
     }
 
-    fn tables(&self) -> Reply {
+    fn tables(&self) -> ReplReply {
         let catalog = &self.chain.catalog;
         let tables = catalog
             .tables
@@ -176,7 +176,7 @@ impl Session {
     }
 
     /// `position` counts from 1.
-    fn record(&self, position: usize, stop: Stop<'_>) -> Result<Reply, Error> {
+    fn record(&self, position: usize, stop: StopCondition<'_>) -> Result<ReplReply, Error> {
         let (select, _) = self.current()?;
         let (mut rows, _) = self.first(&self.chain.plan(select)?, select, position, stop)?;
         if rows.table.rows.len() < position {
@@ -190,7 +190,7 @@ impl Session {
     }
 
     /// Shows the next source or step of a scenario with its counts, so it reads all rows.
-    fn step(&mut self, argument: &str, stop: Stop<'_>) -> Result<Reply, Error> {
+    fn step(&mut self, argument: &str, stop: StopCondition<'_>) -> Result<ReplReply, Error> {
         let catalog = std::sync::Arc::clone(&self.chain.catalog);
         let slugs = || catalog.scenarios.keys().map(String::as_str);
         let (slug, at) = match (argument, self.stepping.take()) {
@@ -212,11 +212,11 @@ impl Session {
             .get(at)
             .and_then(|name| catalog.tables.get_key_value(name))
             .ok_or_else(unknown)?;
-        let select = Select::of(name);
+        let select = SelectBuilder::of(name);
         let plan = self.chain.plan(&select)?;
         let (found, record) = rows::find(
             &plan,
-            Wanted::First {
+            RowRequest::First {
                 limit: self.limit,
                 enough: None,
             },
@@ -255,7 +255,7 @@ impl Session {
                 "`{slug}` has finished; nothing was written"
             ))),
         }
-        self.current = Some((select, Columns::of(&plan.node)));
+        self.current = Some((select, CatalogColumns::of(&plan.node)));
         Ok(reply)
     }
 }

@@ -1,9 +1,9 @@
 //! What can follow at the cursor: commands, tables, operations, columns and the keys of structs.
 
-use crate::catalog::Columns;
+use crate::catalog::CatalogColumns;
 use crate::commands::COMMANDS;
 use crate::operations::{OPERATIONS, table};
-use crate::paths::{self, Scope};
+use crate::paths::{self, PathScope};
 use crate::render::harmless;
 use crate::session::{Session, is_sql, named};
 use crate::tokens::{Token, find, is_word, lex};
@@ -24,7 +24,7 @@ fn candidate(text: impl Into<String>, detail: impl ToString) -> Candidate {
     }
 }
 
-fn of_columns(columns: &Columns) -> Vec<Candidate> {
+fn of_columns(columns: &CatalogColumns) -> Vec<Candidate> {
     let detail = |name: &String, ty: &DataType| {
         if columns.sensitive.contains(name) {
             format!("{ty} ***")
@@ -150,7 +150,7 @@ impl Session {
         let is_aggregate =
             select.keys.is_some() && part.first().is_some_and(|first| first.is("aggregate"));
         let scope = if is_aggregate {
-            Scope {
+            PathScope {
                 columns: session.chain.columns(&select.from),
                 is_value: false,
             }
@@ -179,8 +179,8 @@ impl Session {
         let parts: Vec<_> = parts
             .into_iter()
             .map(|part| {
-                if part == paths::Part::Each {
-                    paths::Part::Index(0)
+                if part == paths::PathSegment::Each {
+                    paths::PathSegment::Index(0)
                 } else {
                     part
                 }

@@ -29,6 +29,6 @@ pub use catalog::Catalog;
 pub use complete::Candidate;
 pub use error::Error;
 pub use export::Host;
-pub use rows::Rows;
-pub use session::{Note, Output, Reply, Session};
+pub use rows::PreviewRows;
+pub use session::{Note, Output, ReplReply, Session};
 pub use tokens::is_complete;

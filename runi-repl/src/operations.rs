@@ -1,9 +1,9 @@
 //! Lowers data-frame operations, such as `filter` and `group_by`, to SQL.
 
-use crate::chain::Chain;
+use crate::chain::StepChain;
 use crate::error::Error;
-use crate::paths::{self, Scope};
-use crate::select::{Item, Order, Select};
+use crate::paths::{self, PathScope};
+use crate::select::{ResultColumn, SelectBuilder, SelectOrder};
 use crate::tokens::{Kind, Token, find, split};
 use runi_model::sql::readable_name;
 use std::collections::BTreeMap;
@@ -28,10 +28,10 @@ pub(crate) const OPERATIONS: &[(&str, &str)] = &[
 
 /// Finds a table or a named result.
 pub(crate) fn table(
-    chain: &Chain,
-    names: &BTreeMap<String, Select>,
+    chain: &StepChain,
+    names: &BTreeMap<String, SelectBuilder>,
     name: &str,
-) -> Result<Select, Error> {
+) -> Result<SelectBuilder, Error> {
     let known = names
         .keys()
         .chain(chain.catalog.tables.keys())
@@ -41,7 +41,7 @@ pub(crate) fn table(
             .catalog
             .tables
             .contains_key(name)
-            .then(|| Select::of(name))
+            .then(|| SelectBuilder::of(name))
     });
     found.ok_or_else(|| {
         Error::unknown(
@@ -69,7 +69,7 @@ pub(crate) fn plain_keys(tokens: &[Token<'_>]) -> Option<Vec<String>> {
 }
 
 /// The items of a list. Each is `name = expression`, `expression as name`, or an expression that gets its name from its words.
-fn items(scope: &Scope, tokens: &[Token<'_>]) -> Result<Vec<Item>, Error> {
+fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, Error> {
     let item = |tokens: &[Token<'_>]| {
         let (name, value) = match tokens {
             [] => return Err(Error::new("the list has an empty item").at(",")),
@@ -92,7 +92,7 @@ fn items(scope: &Scope, tokens: &[Token<'_>]) -> Result<Vec<Item>, Error> {
                     .name()
                     .is_some_and(|name| scope.columns.get(&name).is_some()) =>
             {
-                Item::column(&column.name().unwrap_or_default())
+                ResultColumn::column(&column.name().unwrap_or_default())
             }
             _ => {
                 let words = value
@@ -100,7 +100,7 @@ fn items(scope: &Scope, tokens: &[Token<'_>]) -> Result<Vec<Item>, Error> {
                     .filter_map(Token::name)
                     .collect::<Vec<_>>()
                     .join("_");
-                Item {
+                ResultColumn {
                     sql: scope.expression(value, false)?,
                     name: if words.is_empty() {
                         "value".to_owned()
@@ -110,7 +110,7 @@ fn items(scope: &Scope, tokens: &[Token<'_>]) -> Result<Vec<Item>, Error> {
                 }
             }
         };
-        Ok(Item {
+        Ok(ResultColumn {
             name: name.unwrap_or(found.name),
             sql: found.sql,
         })
@@ -118,7 +118,7 @@ fn items(scope: &Scope, tokens: &[Token<'_>]) -> Result<Vec<Item>, Error> {
     split(tokens, ",").into_iter().map(item).collect()
 }
 
-fn known_column(scope: &Scope, item: &Item) -> Result<String, Error> {
+fn known_column(scope: &PathScope, item: &ResultColumn) -> Result<String, Error> {
     let found = scope
         .columns
         .names()
@@ -134,14 +134,14 @@ fn known_column(scope: &Scope, item: &Item) -> Result<String, Error> {
     })
 }
 
-impl Chain {
+impl StepChain {
     /// Applies one operation, or one path.
     pub(crate) fn apply(
         &mut self,
-        mut select: Select,
+        mut select: SelectBuilder,
         tokens: &[Token<'_>],
-        names: &BTreeMap<String, Select>,
-    ) -> Result<Select, Error> {
+        names: &BTreeMap<String, SelectBuilder>,
+    ) -> Result<SelectBuilder, Error> {
         let keys = select.keys.take();
         let Some((first, rest)) = tokens.split_first() else {
             return Err(Error::new("an operation is missing after `|`")
@@ -183,8 +183,8 @@ impl Chain {
             ("keys" | "length", []) => self.measure(select, operation),
             ("count", []) => self.aggregate(select, keys, None),
             ("distinct", _) => {
-                let (select, scope) = self.open(Select {
-                    order: Order::None,
+                let (select, scope) = self.open(SelectBuilder {
+                    order: SelectOrder::None,
                     ..select
                 })?;
                 let select = if rest.is_empty() {
@@ -192,7 +192,7 @@ impl Chain {
                 } else {
                     self.project(select, &items(&scope, rest)?)?
                 };
-                Ok(Select {
+                Ok(SelectBuilder {
                     is_distinct: true,
                     is_changed: true,
                     ..select
@@ -217,17 +217,21 @@ impl Chain {
     }
 
     /// Gives an open `select` these columns.
-    pub(crate) fn project(&mut self, mut select: Select, items: &[Item]) -> Result<Select, Error> {
+    pub(crate) fn project(
+        &mut self,
+        mut select: SelectBuilder,
+        items: &[ResultColumn],
+    ) -> Result<SelectBuilder, Error> {
         // `order by` would read the new column with the name of its key.
-        if matches!(&select.order, Order::By(_, keys) if items.iter().any(|item| !item.is_column() && keys.contains(&item.name)))
+        if matches!(&select.order, SelectOrder::By(_, keys) if items.iter().any(|item| !item.is_column() && keys.contains(&item.name)))
         {
-            select = Select {
-                order: Order::Lost,
+            select = SelectBuilder {
+                order: SelectOrder::Lost,
                 ..self.close(&select, None)?
             };
         }
-        Ok(Select {
-            columns: Some(Item::list(items)),
+        Ok(SelectBuilder {
+            columns: Some(ResultColumn::list(items)),
             is_changed: true,
             is_value: false,
             ..select
@@ -236,13 +240,13 @@ impl Chain {
 
     fn filter(
         &mut self,
-        select: Select,
+        select: SelectBuilder,
         condition: &[Token<'_>],
         is_jq: bool,
-    ) -> Result<Select, Error> {
+    ) -> Result<SelectBuilder, Error> {
         let (mut select, scope) = self.open(select)?;
         select.filters.push(scope.expression(condition, is_jq)?);
-        Ok(Select {
+        Ok(SelectBuilder {
             is_changed: true,
             ..select
         })
@@ -251,17 +255,17 @@ impl Chain {
     /// The operations whose argument is a list of columns.
     fn with_items(
         &mut self,
-        select: Select,
+        select: SelectBuilder,
         operation: &str,
         tokens: &[Token<'_>],
-    ) -> Result<Select, Error> {
+    ) -> Result<SelectBuilder, Error> {
         let (select, scope) = self.open(select)?;
         let given = items(&scope, tokens)?;
-        let mut all: Vec<Item> = scope.columns.names().map(Item::column).collect();
+        let mut all: Vec<ResultColumn> = scope.columns.names().map(ResultColumn::column).collect();
         match operation {
             "group_by" => {
                 let names: Vec<String> = given.iter().map(|key| key.name.clone()).collect();
-                let order = Order::By(
+                let order = SelectOrder::By(
                     names
                         .iter()
                         .map(|name| readable_name(name))
@@ -270,21 +274,24 @@ impl Chain {
                     names,
                 );
                 // A name could also be that of an input column, but a position is always that of a key.
-                let key = |(key, at): (&Item, usize)| {
+                let key = |(key, at): (&ResultColumn, usize)| {
                     if key.is_column() {
                         key.sql.clone()
                     } else {
                         at.to_string()
                     }
                 };
-                let (keys, group) = (Item::list(&given), given.iter().zip(1..).map(key).collect());
+                let (keys, group) = (
+                    ResultColumn::list(&given),
+                    given.iter().zip(1..).map(key).collect(),
+                );
                 let name = if given.iter().any(|key| key.name == "count") {
                     "count_2"
                 } else {
                     "count"
                 };
                 let columns = Some(format!("{keys}, count(*) as {name}"));
-                return Ok(Select {
+                return Ok(SelectBuilder {
                     columns,
                     group,
                     keys: Some(keys),
@@ -299,7 +306,7 @@ impl Chain {
                     .iter()
                     .all(|item| scope.columns.get(&item.name).is_none()) =>
             {
-                all = [Item {
+                all = [ResultColumn {
                     sql: "*".to_owned(),
                     name: String::new(),
                 }]
@@ -341,18 +348,18 @@ impl Chain {
     /// `keys` are those of a `group_by` directly before it. Without `tokens`, it counts.
     fn aggregate(
         &mut self,
-        select: Select,
+        select: SelectBuilder,
         keys: Option<String>,
         tokens: Option<&[Token<'_>]>,
-    ) -> Result<Select, Error> {
+    ) -> Result<SelectBuilder, Error> {
         let select = match keys {
             Some(_) => select,
-            None => Select {
-                order: Order::None,
+            None => SelectBuilder {
+                order: SelectOrder::None,
                 ..self.open(select)?.0
             },
         };
-        let scope = Scope {
+        let scope = PathScope {
             columns: self.columns(&select.from),
             is_value: select.is_value,
         };
@@ -361,7 +368,7 @@ impl Chain {
             .transpose()?
             .map_or_else(
                 || "count(*) as count".to_owned(),
-                |items| Item::list(&items),
+                |items| ResultColumn::list(&items),
             );
         let columns = Some(
             keys.into_iter()
@@ -369,7 +376,7 @@ impl Chain {
                 .collect::<Vec<_>>()
                 .join(", "),
         );
-        Ok(Select {
+        Ok(SelectBuilder {
             columns,
             is_changed: true,
             is_value: false,
@@ -377,7 +384,11 @@ impl Chain {
         })
     }
 
-    fn sort(&mut self, select: Select, tokens: &[Token<'_>]) -> Result<Select, Error> {
+    fn sort(
+        &mut self,
+        select: SelectBuilder,
+        tokens: &[Token<'_>],
+    ) -> Result<SelectBuilder, Error> {
         let plain = plain_keys(tokens);
         let can_share = plain.is_some() && select.typed.is_none() && select.limit.is_none();
         let select = if can_share {
@@ -385,7 +396,7 @@ impl Chain {
         } else {
             self.open(select)?.0
         };
-        let scope = Scope {
+        let scope = PathScope {
             columns: self.columns(&select.from),
             is_value: select.is_value,
         };
@@ -409,8 +420,8 @@ impl Chain {
                 .collect()
         };
         let read = plain.unwrap_or_else(read);
-        Ok(Select {
-            order: Order::By(keys, read),
+        Ok(SelectBuilder {
+            order: SelectOrder::By(keys, read),
             is_changed: true,
             ..select
         })
@@ -419,10 +430,10 @@ impl Chain {
     /// `[left] TABLE [as NAME] on COLUMNS or CONDITION`. `None` if the tokens have another form.
     fn join(
         &mut self,
-        select: Select,
+        select: SelectBuilder,
         tokens: &[Token<'_>],
-        names: &BTreeMap<String, Select>,
-    ) -> Result<Option<Select>, Error> {
+        names: &BTreeMap<String, SelectBuilder>,
+    ) -> Result<Option<SelectBuilder>, Error> {
         let Some((head, [_, condition @ ..])) =
             find(tokens, "on").next().map(|on| tokens.split_at(on))
         else {
@@ -447,7 +458,7 @@ impl Chain {
                 .help(format!("write `join {name} as other on …`")));
         }
         let (scope, right) = (
-            Scope {
+            PathScope {
                 columns: self.columns(&left.from),
                 is_value: false,
             },
@@ -496,14 +507,14 @@ impl Chain {
         } else {
             format!("{} as {r}", readable_name(&other))
         };
-        Ok(Some(Select {
+        Ok(Some(SelectBuilder {
             join: Some(format!("{kind} {table} on {condition}")),
             columns: Some(columns.join(", ")),
             others: vec![other],
-            order: if left.order == Order::None {
-                Order::None
+            order: if left.order == SelectOrder::None {
+                SelectOrder::None
             } else {
-                Order::Lost
+                SelectOrder::Lost
             },
             is_changed: true,
             is_value: false,
@@ -512,8 +523,8 @@ impl Chain {
     }
 }
 
-fn take(select: Select, count: usize) -> Result<Select, Error> {
-    if select.order == Order::Lost && select.typed.is_none() {
+fn take(select: SelectBuilder, count: usize) -> Result<SelectBuilder, Error> {
+    if select.order == SelectOrder::Lost && select.typed.is_none() {
         let help = "write `take` directly after `sort`, or sort again";
         return Err(Error::new(
             "the rows have lost their order, so `take` could choose any of them",
@@ -521,7 +532,7 @@ fn take(select: Select, count: usize) -> Result<Select, Error> {
         .at("take")
         .help(help));
     }
-    Ok(Select {
+    Ok(SelectBuilder {
         limit: Some(select.limit.map_or(count, |limit| limit.min(count))),
         is_changed: true,
         ..select

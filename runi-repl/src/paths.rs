@@ -1,15 +1,15 @@
 //! Lowers jq-style paths, such as `.order.items[0].sku`, to SQL over structs, lists, maps and `json`.
 
-use crate::catalog::Columns;
-use crate::chain::Chain;
+use crate::catalog::CatalogColumns;
+use crate::chain::StepChain;
 use crate::error::Error;
-use crate::select::{Item, Order, Select};
+use crate::select::{ResultColumn, SelectBuilder, SelectOrder};
 use crate::tokens::{Kind, Token, is_word, join, split};
 use runi_model::sql::{literal, readable_name};
 use runi_model::types::DataType;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum PathSegment {
     Key(String),
     /// From 0, or from the end if it is negative.
     Index(i64),
@@ -18,7 +18,7 @@ pub(crate) enum Part {
 }
 
 /// The path that starts at a position, and the number of its tokens.
-pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<Part>, usize)> {
+pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<PathSegment>, usize)> {
     let dot = tokens.get(start).filter(|dot| dot.is("."))?;
     let before = start
         .checked_sub(1)
@@ -47,18 +47,21 @@ pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<Part>, us
         }
         let (part, length) = match rest {
             [dot, key, ..] if dot.is(".") && dot.touches(key) && key.name().is_some() => {
-                (key.name().map(Part::Key), 2)
+                (key.name().map(PathSegment::Key), 2)
             }
             [sign, ..] if sign.is(".") || sign.is("?") => (None, 1),
-            [open, close, ..] if open.is("[") && close.is("]") => (Some(Part::Each), 2),
+            [open, close, ..] if open.is("[") && close.is("]") => (Some(PathSegment::Each), 2),
             [open, key, close, ..] if open.is("[") && close.is("]") && key.kind == Kind::Name => {
-                (key.name().map(Part::Key), 3)
+                (key.name().map(PathSegment::Key), 3)
             }
-            [open, index, close, ..] if open.is("[") && close.is("]") => {
-                (Some(Part::Index(index.text.parse::<u32>().ok()?.into())), 3)
-            }
+            [open, index, close, ..] if open.is("[") && close.is("]") => (
+                Some(PathSegment::Index(index.text.parse::<u32>().ok()?.into())),
+                3,
+            ),
             [open, minus, index, close, ..] if open.is("[") && minus.is("-") && close.is("]") => (
-                Some(Part::Index(-i64::from(index.text.parse::<u32>().ok()?))),
+                Some(PathSegment::Index(-i64::from(
+                    index.text.parse::<u32>().ok()?,
+                ))),
                 4,
             ),
             _ => break,
@@ -71,8 +74,8 @@ pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<Part>, us
 
 /// What a path has found.
 #[derive(Debug, Clone)]
-pub(crate) struct Value {
-    pub item: Item,
+pub(crate) struct PathValue {
+    pub item: ResultColumn,
     pub ty: DataType,
     /// For `json`, the SQL of its text.
     text: String,
@@ -80,16 +83,16 @@ pub(crate) struct Value {
 
 /// Where paths start.
 #[derive(Debug)]
-pub(crate) struct Scope {
-    pub columns: Columns,
+pub(crate) struct PathScope {
+    pub columns: CatalogColumns,
     pub is_value: bool,
 }
 
-impl Value {
+impl PathValue {
     fn new(sql: String, name: &str, ty: &DataType) -> Self {
         Self {
             text: format!("({sql} ->> '$')"),
-            item: Item {
+            item: ResultColumn {
                 sql,
                 name: name.to_owned(),
             },
@@ -97,14 +100,14 @@ impl Value {
         }
     }
 
-    fn enter(&self, part: &Part) -> Result<Self, Error> {
+    fn enter(&self, part: &PathSegment) -> Result<Self, Error> {
         let (sql, name, ty) = (&self.item.sql, &self.item.name, &self.ty);
         let in_json = |path: String, name: &str| Self {
             text: format!("({sql} ->> {path})"),
             ..Self::new(format!("({sql} -> {path})"), name, ty)
         };
         Ok(match (ty, part) {
-            (DataType::Struct(fields), Part::Key(key)) => {
+            (DataType::Struct(fields), PathSegment::Key(key)) => {
                 let unknown = || {
                     Error::unknown(
                         "key",
@@ -119,24 +122,24 @@ impl Value {
                     .ok_or_else(unknown)?;
                 Self::new(format!("{sql}[{}]", literal(key)), key, ty)
             }
-            (DataType::Map(_, ty), Part::Key(key)) => {
+            (DataType::Map(_, ty), PathSegment::Key(key)) => {
                 Self::new(format!("{sql}[{}]", literal(key)), key, ty)
             }
             // SQL counts from 1.
-            (DataType::List(ty), Part::Index(index)) => Self::new(
+            (DataType::List(ty), PathSegment::Index(index)) => Self::new(
                 format!("{sql}[{}]", index + i64::from(*index >= 0)),
                 name,
                 ty,
             ),
-            (DataType::Json, Part::Key(key)) if key.chars().all(is_word) => {
+            (DataType::Json, PathSegment::Key(key)) if key.chars().all(is_word) => {
                 in_json(literal(key), key)
             }
-            (DataType::Json, Part::Key(key)) => in_json(
+            (DataType::Json, PathSegment::Key(key)) => in_json(
                 literal(&format!("/{}", key.replace('~', "~0").replace('/', "~1"))),
                 key,
             ),
-            (DataType::Json, Part::Index(index)) => in_json(format!("'$[{index}]'"), name),
-            (_, Part::Each) => {
+            (DataType::Json, PathSegment::Index(index)) => in_json(format!("'$[{index}]'"), name),
+            (_, PathSegment::Each) => {
                 let help = "make it an operation of its own, as in `.items[] | select(.price > 5)`";
                 return Err(Error::new(
                     "`[]` makes several rows, so it cannot be part of an expression",
@@ -144,7 +147,7 @@ impl Value {
                 .at("[]")
                 .help(help));
             }
-            (DataType::List(_), Part::Key(key)) => {
+            (DataType::List(_), PathSegment::Key(key)) => {
                 return Err(Error::new(format!("`{name}` is a list"))
                     .at(key)
                     .help(format!("write `[].{key}` or `[0].{key}`")));
@@ -159,8 +162,8 @@ impl Value {
     }
 }
 
-impl Scope {
-    pub(crate) fn resolve(&self, parts: &[Part]) -> Result<Value, Error> {
+impl PathScope {
+    pub(crate) fn resolve(&self, parts: &[PathSegment]) -> Result<PathValue, Error> {
         let is_nested = |ty: &DataType| {
             matches!(
                 ty,
@@ -174,7 +177,7 @@ impl Scope {
             .filter(|column| self.is_value && (is_nested(&column.ty) || parts.is_empty()));
         let (column, rest) = match (value, parts) {
             (Some(column), _) => (column, parts),
-            (None, [Part::Key(key), rest @ ..]) => (
+            (None, [PathSegment::Key(key), rest @ ..]) => (
                 self.columns.get(key).ok_or_else(|| {
                     Error::unknown("column", key, self.columns.names(), "`:columns` lists them")
                 })?,
@@ -188,7 +191,7 @@ impl Scope {
             }
         };
         rest.iter().try_fold(
-            Value::new(readable_name(&column.name), &column.name, &column.ty),
+            PathValue::new(readable_name(&column.name), &column.name, &column.ty),
             |value, part| value.enter(part),
         )
     }
@@ -226,7 +229,7 @@ impl Scope {
 }
 
 /// A `json` value in an expression. It gets the type of the number or the boolean on the other side of its operator, and is a text otherwise.
-fn scalar(value: &Value, tokens: &[Token<'_>], start: usize, end: usize) -> String {
+fn scalar(value: &PathValue, tokens: &[Token<'_>], start: usize, end: usize) -> String {
     match compared_type(tokens.iter().skip(end))
         .or_else(|| compared_type(tokens.iter().take(start).rev()))
     {
@@ -251,15 +254,18 @@ fn compared_type<'a, 'l: 'a>(
         .or((other.is("true") || other.is("false")).then_some("boolean"))
 }
 
-impl Chain {
+impl StepChain {
     /// A `select` to which any operation can be added, and its columns.
-    pub(crate) fn open(&mut self, select: Select) -> Result<(Select, Scope), Error> {
+    pub(crate) fn open(
+        &mut self,
+        select: SelectBuilder,
+    ) -> Result<(SelectBuilder, PathScope), Error> {
         let select = if select.is_open() {
             select
         } else {
             self.close(&select, None)?
         };
-        let scope = Scope {
+        let scope = PathScope {
             columns: self.columns(&select.from),
             is_value: select.is_value,
         };
@@ -269,16 +275,16 @@ impl Chain {
     /// A path as an operation. A struct becomes columns, and anything else a single column.
     pub(crate) fn follow(
         &mut self,
-        mut select: Select,
-        mut parts: &[Part],
-    ) -> Result<Select, Error> {
+        mut select: SelectBuilder,
+        mut parts: &[PathSegment],
+    ) -> Result<SelectBuilder, Error> {
         while !parts.is_empty() {
-            let each = parts.iter().position(|part| *part == Part::Each);
+            let each = parts.iter().position(|part| *part == PathSegment::Each);
             let (before, after) = parts.split_at(each.unwrap_or(parts.len()));
             let (open, scope) = self.open(select)?;
             let value = scope.resolve(before)?;
             parts = after.get(1..).unwrap_or_default();
-            let Item { sql, name } = value.item.clone();
+            let ResultColumn { sql, name } = value.item.clone();
             let (items, ty) = match (&value.ty, each) {
                 (DataType::List(item), Some(_)) => (format!("unnest({sql})"), item.as_ref()),
                 (DataType::Map(_, item), Some(_)) => {
@@ -295,14 +301,17 @@ impl Chain {
                 }
                 (_, None) => return self.spread(open, &value),
             };
-            let order = if open.order == Order::None {
-                Order::None
+            let order = if open.order == SelectOrder::None {
+                SelectOrder::None
             } else {
-                Order::Lost
+                SelectOrder::Lost
             };
-            select = Select {
+            select = SelectBuilder {
                 is_value: true,
-                ..self.project(Select { order, ..open }, &[Item { sql: items, name }])?
+                ..self.project(
+                    SelectBuilder { order, ..open },
+                    &[ResultColumn { sql: items, name }],
+                )?
             };
             if parts.is_empty() && matches!(ty, DataType::Struct(_)) {
                 let (open, scope) = self.open(select)?;
@@ -312,27 +321,31 @@ impl Chain {
         Ok(select)
     }
 
-    fn spread(&mut self, select: Select, value: &Value) -> Result<Select, Error> {
+    fn spread(&mut self, select: SelectBuilder, value: &PathValue) -> Result<SelectBuilder, Error> {
         let DataType::Struct(fields) = &value.ty else {
-            return Ok(Select {
+            return Ok(SelectBuilder {
                 is_value: true,
                 ..self.project(select, std::slice::from_ref(&value.item))?
             });
         };
-        let items: Result<Vec<Item>, Error> = fields
+        let items: Result<Vec<ResultColumn>, Error> = fields
             .iter()
-            .map(|(name, _)| Ok(value.enter(&Part::Key(name.clone()))?.item))
+            .map(|(name, _)| Ok(value.enter(&PathSegment::Key(name.clone()))?.item))
             .collect();
         self.project(select, &items?)
     }
 
     /// `{id, sku: .item.sku}`, without its braces.
-    pub(crate) fn object(&mut self, select: Select, tokens: &[Token<'_>]) -> Result<Select, Error> {
+    pub(crate) fn object(
+        &mut self,
+        select: SelectBuilder,
+        tokens: &[Token<'_>],
+    ) -> Result<SelectBuilder, Error> {
         let (select, scope) = self.open(select)?;
         let item = |entry: &[Token<'_>]| match (entry.first().and_then(Token::name), entry) {
-            (Some(name), [_]) => Ok(scope.resolve(&[Part::Key(name)])?.item),
+            (Some(name), [_]) => Ok(scope.resolve(&[PathSegment::Key(name)])?.item),
             (Some(name), [_, colon, value @ ..]) if colon.is(":") && !value.is_empty() => {
-                Ok(Item {
+                Ok(ResultColumn {
                     sql: scope.expression(value, true)?,
                     name,
                 })
@@ -341,12 +354,17 @@ impl Chain {
                 .at("{")
                 .help("write `{id, sku: .item.sku}`")),
         };
-        let items: Result<Vec<Item>, Error> = split(tokens, ",").into_iter().map(item).collect();
+        let items: Result<Vec<ResultColumn>, Error> =
+            split(tokens, ",").into_iter().map(item).collect();
         self.project(select, &items?)
     }
 
     /// `keys` or `length` of the value that a path has found.
-    pub(crate) fn measure(&mut self, select: Select, name: &str) -> Result<Select, Error> {
+    pub(crate) fn measure(
+        &mut self,
+        select: SelectBuilder,
+        name: &str,
+    ) -> Result<SelectBuilder, Error> {
         let (select, scope) = self.open(select)?;
         let help = "`:columns` lists the columns of a table, and `count` counts its rows";
         let value = scope.resolve(&[]).map_err(|_| {
@@ -367,11 +385,11 @@ impl Chain {
             (_, DataType::Map(..)) => format!("cardinality({sql})"),
             _ => format!("length({sql})"),
         };
-        Ok(Select {
+        Ok(SelectBuilder {
             is_value: true,
             ..self.project(
                 select,
-                &[Item {
+                &[ResultColumn {
                     sql,
                     name: name.to_owned(),
                 }],

@@ -1,6 +1,6 @@
 //! Shows rows in a terminal of any width.
 
-use crate::rows::Rows;
+use crate::rows::PreviewRows;
 use runi_model::types::DataType;
 use std::fmt::Write;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
@@ -63,7 +63,7 @@ fn cell(value: Option<&String>, ty: Option<&DataType>) -> String {
 /// A table with the names and the types of its columns. If it is wider than `width`, long cells are cut, and the last columns are left out.
 /// Also returns the number of these columns.
 #[must_use]
-pub fn table(rows: &Rows, width: Option<usize>) -> (Vec<String>, usize) {
+pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
     let mut columns: Vec<Vec<String>> = Vec::new();
     for (at, name) in rows.table.columns.iter().enumerate() {
         let ty = rows.types.get(at);
@@ -146,7 +146,7 @@ pub fn table(rows: &Rows, width: Option<usize>) -> (Vec<String>, usize) {
 
 /// The first row, with each column on its own line. Long values go on in further lines.
 #[must_use]
-pub fn record(rows: &Rows, width: Option<usize>) -> Vec<String> {
+pub fn record(rows: &PreviewRows, width: Option<usize>) -> Vec<String> {
     let width = width.unwrap_or(usize::MAX);
     let names: Vec<String> = rows
         .table

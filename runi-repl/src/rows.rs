@@ -1,6 +1,6 @@
 //! Runs a plan, and stops it as soon as there are enough rows. The rows never reach a disk.
 
-use crate::chain::Plan;
+use crate::chain::ChainPlan;
 use crate::error::Error;
 use arrow::array::RecordBatch;
 use runi_engine::connector::{Connector, Sink};
@@ -12,7 +12,7 @@ use runi_model::ir::{Format, Location};
 use runi_model::record::RunRecord;
 use runi_model::schema::Column;
 use runi_model::types::DataType;
-use runi_test::table::{Row, Table};
+use runi_test::table::{TestRow, TestTable};
 use runi_test::view;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -27,8 +27,8 @@ const STACK_SIZE: usize = 64 << 20;
 
 /// The first rows of a table. Sensitive cells contain `***`.
 #[derive(Debug, Clone, Default)]
-pub struct Rows {
-    pub table: Table,
+pub struct PreviewRows {
+    pub table: TestTable,
     /// The type of each column. It is empty for lists that the shell makes itself.
     pub types: Vec<DataType>,
     pub has_more: bool,
@@ -36,7 +36,7 @@ pub struct Rows {
 
 /// What is kept of the rows.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Wanted {
+pub(crate) enum RowRequest {
     /// Up to `limit` rows. The run ends early when it has got `enough` rows.
     First { limit: usize, enough: Option<usize> },
     /// The number of all rows, and a digest that does not depend on their order.
@@ -44,8 +44,8 @@ pub(crate) enum Wanted {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Found {
-    pub rows: Rows,
+pub(crate) struct FetchedRows {
+    pub rows: PreviewRows,
     pub count: usize,
     pub digest: u128,
     /// Whether the run has done all that was needed.
@@ -54,20 +54,20 @@ pub(crate) struct Found {
 
 /// When a run is given up.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Stop<'a> {
+pub(crate) struct StopCondition<'a> {
     pub flag: &'a AtomicBool,
     /// Only for previews. They also wait for the end of their run, so that stopped runs do not pile up.
     pub deadline: Option<Instant>,
 }
 
 pub(crate) fn find(
-    plan: &Plan,
-    wanted: Wanted,
+    plan: &ChainPlan,
+    wanted: RowRequest,
     options: &RunOptions,
-    stop: Stop<'_>,
-) -> Result<(Found, RunRecord), Error> {
+    stop: StopCondition<'_>,
+) -> Result<(FetchedRows, RunRecord), Error> {
     // One more row tells whether the table goes on.
-    let limit = if let Wanted::First { limit, .. } = wanted {
+    let limit = if let RowRequest::First { limit, .. } = wanted {
         limit + 1
     } else {
         usize::MAX >> 1
@@ -80,7 +80,7 @@ pub(crate) fn find(
         Some(limit),
         location,
     );
-    let collector = Collector {
+    let collector = RowCollector {
         wanted,
         found: Arc::default(),
         interrupt: Arc::default(),
@@ -138,19 +138,19 @@ pub(crate) fn find(
 
 /// The place to which the run writes.
 #[derive(Debug, Clone)]
-struct Collector {
-    wanted: Wanted,
-    found: Arc<Mutex<Found>>,
+struct RowCollector {
+    wanted: RowRequest,
+    found: Arc<Mutex<FetchedRows>>,
     interrupt: Arc<AtomicBool>,
 }
 
-impl Collector {
-    fn found(&self) -> MutexGuard<'_, Found> {
+impl RowCollector {
+    fn found(&self) -> MutexGuard<'_, FetchedRows> {
         runi_model::lock(&self.found)
     }
 }
 
-impl Connector for Collector {
+impl Connector for RowCollector {
     fn read(&self, spec: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, EngineError> {
         Err(EngineError::NoConnector {
             path: spec.location.path.clone(),
@@ -166,9 +166,9 @@ impl Connector for Collector {
     }
 }
 
-impl Sink for Collector {
+impl Sink for RowCollector {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
-        let table = Table::from_batches(&batch.schema(), std::slice::from_ref(batch)).map_err(
+        let table = TestTable::from_batches(&batch.schema(), std::slice::from_ref(batch)).map_err(
             |message| EngineError::Engine {
                 context: "cannot show the rows".to_owned(),
                 message,
@@ -177,20 +177,20 @@ impl Sink for Collector {
         let mut found = self.found();
         found.count += table.rows.len();
         match self.wanted {
-            Wanted::Digest => {
+            RowRequest::Digest => {
                 found.digest = table
                     .rows
                     .iter()
                     .map(digest)
                     .fold(found.digest, u128::wrapping_add)
             }
-            Wanted::First { limit, enough } => {
+            RowRequest::First { limit, enough } => {
                 let rows = std::mem::take(&mut found.rows.table.rows)
                     .into_iter()
                     .chain(table.rows)
                     .take(limit)
                     .collect();
-                found.rows.table = Table { rows, ..table };
+                found.rows.table = TestTable { rows, ..table };
                 found.rows.has_more = found.count > limit;
                 if enough.is_some_and(|enough| found.count >= enough) {
                     found.is_done = true;
@@ -206,7 +206,7 @@ impl Sink for Collector {
     }
 }
 
-impl StagedOutput for Collector {
+impl StagedOutput for RowCollector {
     fn published(&self) -> Published {
         Published {
             path: PathBuf::from(SCHEME),
@@ -225,7 +225,7 @@ impl StagedOutput for Collector {
     fn keep(&mut self, _: bool) {}
 }
 
-fn digest(row: &Row) -> u128 {
+fn digest(row: &TestRow) -> u128 {
     let mut hasher = blake3::Hasher::new();
     for cell in row {
         hasher.update(&cell.as_ref().map_or(usize::MAX, String::len).to_le_bytes());

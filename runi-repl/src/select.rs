@@ -6,7 +6,7 @@
 use runi_model::sql::readable_name;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum SelectOrder {
     #[default]
     None,
     /// The text after `order by`, and the columns that it reads.
@@ -16,7 +16,7 @@ pub(crate) enum Order {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Select {
+pub(crate) struct SelectBuilder {
     /// The table or step that it reads.
     pub from: String,
     /// The name of `from` in the condition of a join.
@@ -33,7 +33,7 @@ pub(crate) struct Select {
     pub group: Vec<String>,
     /// The items of `group_by`, as long as `aggregate` can follow.
     pub keys: Option<String>,
-    pub order: Order,
+    pub order: SelectOrder,
     pub limit: Option<usize>,
     /// Whether it differs from `from`.
     pub is_changed: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Select {
     pub is_value: bool,
 }
 
-impl Select {
+impl SelectBuilder {
     pub(crate) fn of(table: &str) -> Self {
         Self {
             from: table.to_owned(),
@@ -89,7 +89,7 @@ impl Select {
             if !self.group.is_empty() {
                 clauses.push(format!("group by {}", self.group.join(", ")));
             }
-            if let Order::By(keys, _) = &self.order {
+            if let SelectOrder::By(keys, _) = &self.order {
                 clauses.push(format!("order by {keys}"));
             }
         }
@@ -100,12 +100,12 @@ impl Select {
 
 /// A column of a result.
 #[derive(Debug, Clone)]
-pub(crate) struct Item {
+pub(crate) struct ResultColumn {
     pub sql: String,
     pub name: String,
 }
 
-impl Item {
+impl ResultColumn {
     pub(crate) fn column(name: &str) -> Self {
         Self {
             sql: readable_name(name),

@@ -1,12 +1,12 @@
 //! The state of a shell: its named results and its current table. A line with an error changes nothing.
 
-use crate::catalog::{Catalog, Columns};
-use crate::chain::{Chain, Plan};
+use crate::catalog::{Catalog, CatalogColumns};
+use crate::chain::{ChainPlan, StepChain};
 use crate::error::Error;
 use crate::export::Host;
 use crate::operations::{OPERATIONS, plain_keys, table};
-use crate::rows::{self, Rows, Stop, Wanted};
-use crate::select::{Order, Select};
+use crate::rows::{self, PreviewRows, RowRequest, StopCondition};
+use crate::select::{SelectBuilder, SelectOrder};
 use crate::tokens::{self, Kind, Token, find, join, split};
 use runi_model::ir::{Format, Location};
 use runi_model::record::RunRecord;
@@ -22,9 +22,9 @@ const PREVIEW_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
 pub struct Session {
-    pub(crate) chain: Chain,
-    pub(crate) names: BTreeMap<String, Select>,
-    pub(crate) current: Option<(Select, Columns)>,
+    pub(crate) chain: StepChain,
+    pub(crate) names: BTreeMap<String, SelectBuilder>,
+    pub(crate) current: Option<(SelectBuilder, CatalogColumns)>,
     /// The number of rows that a line shows.
     pub(crate) limit: usize,
     /// The scenario of `:step`, and the position of its next source or step.
@@ -37,15 +37,15 @@ pub struct Session {
 pub enum Output {
     #[default]
     Nothing,
-    Rows(Rows),
+    Rows(PreviewRows),
     /// One row, to be shown with a line for each column.
-    Record(Rows),
+    Record(PreviewRows),
     Text(String),
     Quit,
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Reply {
+pub struct ReplReply {
     pub output: Output,
     pub notes: Vec<Note>,
 }
@@ -59,7 +59,7 @@ pub enum Note {
     Help(String),
 }
 
-impl From<Output> for Reply {
+impl From<Output> for ReplReply {
     fn from(output: Output) -> Self {
         Self {
             output,
@@ -105,7 +105,7 @@ impl Session {
     /// It shows up to `limit` rows for each line. A line with a name shows its rows only if the session `is_interactive`.
     #[must_use]
     pub fn new(catalog: Catalog, limit: usize, is_interactive: bool) -> Self {
-        let chain = Chain {
+        let chain = StepChain {
             catalog: Arc::new(catalog),
             steps: Vec::new(),
         };
@@ -115,7 +115,7 @@ impl Session {
             .keys()
             .next()
             .filter(|_| chain.catalog.tables.len() == 1);
-        let current = only.map(|name| (Select::of(name), chain.columns(name)));
+        let current = only.map(|name| (SelectBuilder::of(name), chain.columns(name)));
         Self {
             chain,
             names: BTreeMap::new(),
@@ -130,9 +130,14 @@ impl Session {
     ///
     /// # Errors
     /// When the line is wrong, fails or is stopped.
-    pub fn run(&mut self, line: &str, host: &dyn Host, stop: &AtomicBool) -> Result<Reply, Error> {
+    pub fn run(
+        &mut self,
+        line: &str,
+        host: &dyn Host,
+        stop: &AtomicBool,
+    ) -> Result<ReplReply, Error> {
         let mut next = self.clone();
-        let stop = Stop {
+        let stop = StopCondition {
             flag: stop,
             deadline: None,
         };
@@ -157,7 +162,7 @@ impl Session {
 
     /// The first rows of a line that is being typed, if they are cheap: it reads only local files, and does not take long.
     #[must_use]
-    pub fn preview(&self, line: &str, limit: usize, stop: &AtomicBool) -> Option<Rows> {
+    pub fn preview(&self, line: &str, limit: usize, stop: &AtomicBool) -> Option<PreviewRows> {
         let tokens = tokens::checked(line)
             .ok()
             .filter(|tokens| !tokens.is_empty())?;
@@ -168,7 +173,7 @@ impl Session {
             location.scheme().is_none() && !matches!(location.format, Format::Database { .. })
         };
         plan.pipeline.locations().all(is_file).then_some(())?;
-        let stop = Stop {
+        let stop = StopCondition {
             flag: stop,
             deadline: Some(Instant::now() + PREVIEW_TIME),
         };
@@ -221,10 +226,10 @@ impl Session {
             || ((is_in_value || names_one(&tokens)) && split(&tokens, "|").iter().any(has_literal))
     }
 
-    fn query(&mut self, line: &str, stop: Stop<'_>) -> Result<Reply, Error> {
+    fn query(&mut self, line: &str, stop: StopCondition<'_>) -> Result<ReplReply, Error> {
         let tokens = tokens::checked(line)?;
         if tokens.is_empty() {
-            return Ok(Reply::default());
+            return Ok(ReplReply::default());
         }
         let (name, tokens) = named(&tokens);
         if tokens.is_empty() {
@@ -249,42 +254,42 @@ impl Session {
             let reply = if self.shows_named {
                 self.show(select, stop)?
             } else {
-                Reply::default()
+                ReplReply::default()
             };
             self.current = Some((named.clone(), self.chain.columns(&named.from)));
             return Ok(reply);
         }
         // A bare table that was sorted before shows its rows in this order.
-        select.is_changed |= matches!(select.order, Order::By(..));
+        select.is_changed |= matches!(select.order, SelectOrder::By(..));
         self.show(select, stop)
     }
 
     /// Shows the first rows, and makes the table the current one.
-    fn show(&mut self, select: Select, stop: Stop<'_>) -> Result<Reply, Error> {
+    fn show(&mut self, select: SelectBuilder, stop: StopCondition<'_>) -> Result<ReplReply, Error> {
         let plan = self.chain.plan(&select)?;
         let (rows, record) = self.first(&plan, &select, self.limit, stop)?;
-        self.current = Some((select, Columns::of(&plan.node)));
+        self.current = Some((select, CatalogColumns::of(&plan.node)));
         Ok(self.reply(rows, &record))
     }
 
     pub(crate) fn first(
         &self,
-        plan: &Plan,
-        select: &Select,
+        plan: &ChainPlan,
+        select: &SelectBuilder,
         limit: usize,
-        stop: Stop<'_>,
-    ) -> Result<(Rows, RunRecord), Error> {
+        stop: StopCondition<'_>,
+    ) -> Result<(PreviewRows, RunRecord), Error> {
         let enough = Some(select.limit.unwrap_or(usize::MAX).min(limit + 1));
         rows::find(
             plan,
-            Wanted::First { limit, enough },
+            RowRequest::First { limit, enough },
             &self.chain.catalog.options,
             stop,
         )
         .map(|(found, record)| (found.rows, record))
     }
 
-    pub(crate) fn reply(&self, rows: Rows, record: &RunRecord) -> Reply {
+    pub(crate) fn reply(&self, rows: PreviewRows, record: &RunRecord) -> ReplReply {
         let mut notes = Vec::new();
         if rows.has_more {
             notes.push(Note::Info(format!(
@@ -293,13 +298,13 @@ impl Session {
             )));
         }
         notes.extend(invalid(record));
-        Reply {
+        ReplReply {
             output: Output::Rows(rows),
             notes,
         }
     }
 
-    pub(crate) fn current(&self) -> Result<&(Select, Columns), Error> {
+    pub(crate) fn current(&self) -> Result<&(SelectBuilder, CatalogColumns), Error> {
         self.current.as_ref().ok_or_else(|| {
             Error::new("no table is chosen yet")
                 .help("start the line with a table; `:tables` lists them")
@@ -307,7 +312,7 @@ impl Session {
     }
 
     /// The `select` of a line without its name.
-    pub(crate) fn lower(&mut self, tokens: &[Token<'_>]) -> Result<Select, Error> {
+    pub(crate) fn lower(&mut self, tokens: &[Token<'_>]) -> Result<SelectBuilder, Error> {
         let parts = split(tokens, "|");
         let (first, rest) = parts
             .split_first()
@@ -345,7 +350,7 @@ impl Session {
     }
 
     /// A query in SQL. `_` is the current table.
-    fn typed(&mut self, tokens: &[Token<'_>]) -> Result<Select, Error> {
+    fn typed(&mut self, tokens: &[Token<'_>]) -> Result<SelectBuilder, Error> {
         let (tokens, limit) = match tokens {
             [query @ .., word, count] if word.is("limit") && count.text.parse::<u32>().is_ok() => {
                 (query, count.text.parse().ok())
@@ -420,21 +425,21 @@ impl Session {
         {
             Some(keys) => {
                 match plain_keys(keys).filter(|_| !keys.iter().any(|token| token.is("-"))) {
-                    Some(columns) => Order::By(join(keys, |_| Ok(None))?, columns),
-                    None => Order::Lost,
+                    Some(columns) => SelectOrder::By(join(keys, |_| Ok(None))?, columns),
+                    None => SelectOrder::Lost,
                 }
             }
-            None => Order::None,
+            None => SelectOrder::None,
         };
         let others = steps.into_values().collect();
-        let select = Select {
+        let select = SelectBuilder {
             typed: Some(sql),
             alias: "previous".to_owned(),
             others,
             order,
             limit,
             is_changed: true,
-            ..Select::default()
+            ..SelectBuilder::default()
         };
         // `take` cannot add a second limit.
         if end.is_some() {

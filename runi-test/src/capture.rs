@@ -1,6 +1,6 @@
 //! Runs a pipeline and captures the output of its sinks.
 
-use crate::golden::{Before, key_of};
+use crate::golden::{InitialRows, key_of};
 use crate::limits::{read_output, run_limited};
 use crate::pipelines;
 use crate::report::QuarantinedRow;
@@ -14,23 +14,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// The name of the quarantine in [`Captured::sinks`].
+/// The name of the quarantine in [`CapturedRun::sinks`].
 pub const INVALID: &str = "invalid";
 
 /// What the sources of a test read.
 #[derive(Debug)]
-pub struct Inputs {
+pub struct TestInputs {
     /// The directory that has all files.
     pub root: PathBuf,
     /// Replaces the locations of sources, by name.
     pub locations: BTreeMap<String, Location>,
-    /// The rows that a table has before the run. Its sink then has all rows of the table in [`Captured::sinks`].
-    pub(crate) before: Option<Before>,
+    /// The rows that a table has before the run. Its sink then has all rows of the table in [`CapturedRun::sinks`].
+    pub(crate) before: Option<InitialRows>,
     /// Removes `root` at the end, if it was made for the test.
     _temporary: Option<TempDir>,
 }
 
-impl Inputs {
+impl TestInputs {
     /// The files of a workspace.
     #[must_use]
     pub fn in_workspace(root: &Path) -> Self {
@@ -60,7 +60,7 @@ impl Inputs {
 
 /// The output of a run.
 #[derive(Debug)]
-pub struct Captured {
+pub struct CapturedRun {
     /// The rows by sink. Each name in `quarantines` has the quarantined rows.
     pub sinks: BTreeMap<String, (SchemaRef, Vec<RecordBatch>)>,
     /// [`INVALID`], and the names of sinks with `on=invalid`.
@@ -70,7 +70,7 @@ pub struct Captured {
     pub record: RunRecord,
 }
 
-impl Captured {
+impl CapturedRun {
     /// The quarantined rows, in order.
     #[must_use]
     pub fn quarantined(&self) -> Vec<QuarantinedRow> {
@@ -152,7 +152,7 @@ const NO_ROWS: &str = ".runi/no-rows";
 ///
 /// # Errors
 /// The run fails, or its output cannot be read.
-pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, CaptureError> {
+pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, CaptureError> {
     let root = inputs.root.as_path();
     let readers = inputs
         .before
@@ -260,7 +260,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &Inputs) -> Result<Captured, Capture
         .iter()
         .map(|sink| (sink.name.clone(), key_of(sink)))
         .collect();
-    Ok(Captured {
+    Ok(CapturedRun {
         sinks,
         quarantines,
         keys,

@@ -1,36 +1,36 @@
 //! A test that is ready to run: a pipeline, the rows that it reads, and what it must write.
 
-use crate::capture::{CaptureError, Inputs, capture};
+use crate::capture::{CaptureError, TestInputs, capture};
 use crate::pipelines::contract_of;
-use crate::properties::{self, Intent, Settings};
+use crate::properties::{self, DeclaredIntent, Settings};
 use crate::report::Outcome;
 use crate::synth::SynthError;
 use crate::{example, golden, synthetic};
-use runi_lang::ast::Examples;
+use runi_lang::ast::ExamplesBlock;
 use runi_lang::check::ContractEntry;
 use runi_model::ir::{ContractBinding, GoldenNode, Pipeline};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 #[derive(Debug)]
-pub struct Case {
+pub struct TestCase {
     /// For the example of a reusable step, this is a scenario that only applies the step.
     pub pipeline: Pipeline,
-    pub inputs: Inputs,
-    pub(crate) expected: Expected,
+    pub inputs: TestInputs,
+    pub(crate) expected: TestExpectation,
 }
 
 #[derive(Debug)]
-pub(crate) enum Expected {
+pub(crate) enum TestExpectation {
     /// With the root of the workspace, and the synthetic rows that are made to be set aside.
-    Golden(GoldenNode, PathBuf, synthetic::Rejected),
-    Rejected(synthetic::Rejected),
-    Tables(Examples),
+    Golden(GoldenNode, PathBuf, synthetic::ExpectedRejections),
+    Rejected(synthetic::ExpectedRejections),
+    Tables(ExamplesBlock),
     /// The properties make their own inputs.
-    Properties(Intent, Settings),
+    Properties(DeclaredIntent, Settings),
 }
 
-impl Case {
+impl TestCase {
     /// Runs `pipeline` on the inputs, and compares its outputs with the expected ones. It is the pipeline of the case, or a variant of it.
     #[must_use]
     pub fn run(&self, pipeline: &Pipeline) -> Outcome {
@@ -43,7 +43,7 @@ impl Case {
             })
         };
         let outcome = match &self.expected {
-            Expected::Golden(golden, root, planned) => captured().and_then(|captured| {
+            TestExpectation::Golden(golden, root, planned) => captured().and_then(|captured| {
                 let mut outcome = golden::judge(golden, &captured, root)?;
                 if let Outcome::Failed {
                     differences,
@@ -57,13 +57,13 @@ impl Case {
                 }
                 Ok(outcome)
             }),
-            Expected::Rejected(rows) => {
+            TestExpectation::Rejected(rows) => {
                 captured().and_then(|captured| synthetic::judge(rows, &captured))
             }
-            Expected::Tables(example) => {
+            TestExpectation::Tables(example) => {
                 captured().and_then(|captured| example::judge(example, &captured))
             }
-            Expected::Properties(intent, settings) => {
+            TestExpectation::Properties(intent, settings) => {
                 properties::check(pipeline, intent, *settings)
             }
         };
@@ -80,8 +80,8 @@ impl Case {
             .collect();
         let case = match &self.expected {
             _ if changed.is_empty() => return self.run(mutant),
-            Expected::Tables(example) => example::scenario_case(mutant, example),
-            Expected::Golden(golden, root, _) => {
+            TestExpectation::Tables(example) => example::scenario_case(mutant, example),
+            TestExpectation::Golden(golden, root, _) => {
                 let Some(synthetic) = mutant.synthetic_for(golden) else {
                     return self.run(mutant);
                 };
@@ -107,7 +107,9 @@ impl Case {
                     }
                 }
             }
-            Expected::Rejected(_) | Expected::Properties(..) => return self.run(mutant),
+            TestExpectation::Rejected(_) | TestExpectation::Properties(..) => {
+                return self.run(mutant);
+            }
         };
         case.map_or_else(
             |message| Outcome::Broken { message },
@@ -117,9 +119,9 @@ impl Case {
 
     fn is_synthetic(&self) -> bool {
         match &self.expected {
-            Expected::Golden(golden, ..) => self.pipeline.synthetic_for(golden).is_some(),
-            Expected::Rejected(_) | Expected::Properties(..) => true,
-            Expected::Tables(_) => false,
+            TestExpectation::Golden(golden, ..) => self.pipeline.synthetic_for(golden).is_some(),
+            TestExpectation::Rejected(_) | TestExpectation::Properties(..) => true,
+            TestExpectation::Tables(_) => false,
         }
     }
 }

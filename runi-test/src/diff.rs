@@ -2,10 +2,10 @@
 
 mod align;
 
-pub use crate::golden::Problem;
+pub use crate::golden::GoldenProblem;
 
-use crate::table::{Row, Table, texts};
-use align::{Measure, Measures, Tables};
+use crate::table::{TestRow, TestTable, texts};
+use align::{ApproximateColumn, ApproximateValue, ComparedTables};
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::{DataType, Int64Type, SchemaRef, TimeUnit};
 use runi_engine::json;
@@ -21,7 +21,7 @@ const SAMPLES: usize = 3;
 
 /// Which columns are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub enum ComparedColumns {
     /// Only the columns of the expected table.
     ExpectedColumns,
     /// All columns: an actual column that the expected table lacks is a difference.
@@ -32,13 +32,13 @@ pub enum Scope {
 pub struct TableDiff {
     /// What is wrong with the file of a golden. The rest then shows what an update would change.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub problem: Option<Problem>,
+    pub problem: Option<GoldenProblem>,
     /// Expected columns that the output lacks.
     pub missing_columns: Vec<String>,
-    /// Columns that only the output has, for [`Scope::All`].
+    /// Columns that only the output has, for [`ComparedColumns::All`].
     pub extra_columns: Vec<String>,
     /// For each of `extra_columns`, its first values.
-    pub samples: Vec<Row>,
+    pub samples: Vec<TestRow>,
     /// Whether the tables share no column. `columns` then has those of both, and each row has only the cells of its own table.
     pub disjoint: bool,
     /// The compared columns.
@@ -48,9 +48,9 @@ pub struct TableDiff {
     /// Expected cells that are invalid for the column's type, so that no row can match.
     pub unreadable: Vec<InvalidCell>,
     /// Expected rows that the output lacks, with their row number from 1.
-    pub missing: Vec<(usize, Row)>,
+    pub missing: Vec<(usize, TestRow)>,
     /// Rows that only the output has.
-    pub extra: Vec<Row>,
+    pub extra: Vec<TestRow>,
     /// If the order counts, the number of each of them in the output, from 1.
     pub extra_at: Vec<usize>,
     pub changed: Vec<ChangedRow>,
@@ -65,7 +65,7 @@ pub struct TableDiff {
     pub(crate) is_synthetic: bool,
     /// The output that a golden was compared with. An update writes it, because another run could have other rows.
     #[serde(skip)]
-    pub(crate) output: Option<Table>,
+    pub(crate) output: Option<TestTable>,
 }
 
 /// An expected cell that is invalid for the type of the actual column.
@@ -94,8 +94,8 @@ impl fmt::Display for InvalidCell {
 pub struct ChangedRow {
     /// The row number in the expected table, from 1.
     pub row: usize,
-    pub expected: Row,
-    pub actual: Row,
+    pub expected: TestRow,
+    pub actual: TestRow,
     /// The cells that differ by more than their tolerance.
     pub cells: Vec<ChangedCell>,
 }
@@ -113,7 +113,7 @@ pub struct MovedRow {
     pub row: usize,
     /// The row number in the output.
     pub to: usize,
-    pub cells: Row,
+    pub cells: TestRow,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -156,7 +156,7 @@ impl TableDiff {
 /// # Errors
 /// A value cannot be converted to text.
 pub fn compare(
-    expected: &Table,
+    expected: &TestTable,
     schema: &SchemaRef,
     actual: &[RecordBatch],
 ) -> Result<TableDiff, String> {
@@ -164,7 +164,7 @@ pub fn compare(
         expected,
         schema,
         actual,
-        Scope::ExpectedColumns,
+        ComparedColumns::ExpectedColumns,
         &GoldenMode::default(),
     )
 }
@@ -172,22 +172,22 @@ pub fn compare(
 /// As [`compare`], in the columns of `scope`, with the order, the key and the tolerances of `mode`. The key is only used if all of its
 /// columns are compared exactly.
 pub(crate) fn compare_in_mode(
-    expected: &Table,
+    expected: &TestTable,
     schema: &SchemaRef,
     actual: &[RecordBatch],
-    scope: Scope,
+    scope: ComparedColumns,
     mode: &GoldenMode,
 ) -> Result<TableDiff, String> {
     let mut diff = TableDiff::default();
     let tables = tables(expected, schema, actual, mode, &mut diff)?;
-    if scope == Scope::All {
+    if scope == ComparedColumns::All {
         let names = schema.fields().iter().map(|field| field.name());
         diff.extra_columns = names
             .filter(|name| !expected.columns.contains(name))
             .cloned()
             .collect();
         if !diff.extra_columns.is_empty() {
-            let output = Table::from_batches(schema, actual)?;
+            let output = TestTable::from_batches(schema, actual)?;
             let new = (0..output.columns.len())
                 .filter(|at| diff.extra_columns.contains(&output.columns[*at]));
             diff.samples = new
@@ -289,9 +289,9 @@ pub(crate) fn compare_in_mode(
 }
 
 /// Without a shared column, no row can stay.
-fn disjoint(expected: &Table, output: &Table, diff: TableDiff) -> TableDiff {
+fn disjoint(expected: &TestTable, output: &TestTable, diff: TableDiff) -> TableDiff {
     let [before, after] =
-        [expected, output].map(|table| -> Row { vec![None; table.columns.len()] });
+        [expected, output].map(|table| -> TestRow { vec![None; table.columns.len()] });
     TableDiff {
         disjoint: true,
         columns: expected
@@ -317,15 +317,15 @@ fn disjoint(expected: &Table, output: &Table, diff: TableDiff) -> TableDiff {
 
 /// The columns that both sides have. Adds the columns, and the cells that cannot be read, to `diff`.
 fn tables(
-    expected: &Table,
+    expected: &TestTable,
     schema: &SchemaRef,
     actual: &[RecordBatch],
     mode: &GoldenMode,
     diff: &mut TableDiff,
-) -> Result<Tables, String> {
-    let mut tables = Tables {
-        expected: vec![Row::new(); expected.rows.len()],
-        actual: vec![Row::new(); actual.iter().map(RecordBatch::num_rows).sum()],
+) -> Result<ComparedTables, String> {
+    let mut tables = ComparedTables {
+        expected: vec![TestRow::new(); expected.rows.len()],
+        actual: vec![TestRow::new(); actual.iter().map(RecordBatch::num_rows).sum()],
         is_valid: vec![true; expected.rows.len()],
         measures: Vec::new(),
     };
@@ -389,12 +389,14 @@ fn tables(
                     .zip(&expected)
                     .chain(tables.actual.iter_mut().zip(&actual))
                 {
-                    if let (Some(cell), Some(Measure::Number(number))) = (row.last_mut(), measure) {
+                    if let (Some(cell), Some(ApproximateValue::Number(number))) =
+                        (row.last_mut(), measure)
+                    {
                         *cell = Some(float_text(*number));
                     }
                 }
             }
-            of_column = Some(Measures {
+            of_column = Some(ApproximateColumn {
                 tolerance,
                 expected,
                 actual,
@@ -406,14 +408,14 @@ fn tables(
     Ok(tables)
 }
 
-fn measures(column: &ArrayRef) -> Result<Vec<Option<Measure>>, String> {
+fn measures(column: &ArrayRef) -> Result<Vec<Option<ApproximateValue>>, String> {
     let (DataType::Timestamp(unit, _) | DataType::Time64(unit)) = column.data_type() else {
         let number = |text: Option<String>| {
             text?
                 .parse()
                 .ok()
                 .filter(|number: &f64| number.is_finite())
-                .map(Measure::Number)
+                .map(ApproximateValue::Number)
         };
         return Ok(texts(column)?.into_iter().map(number).collect());
     };
@@ -428,7 +430,7 @@ fn measures(column: &ArrayRef) -> Result<Vec<Option<Measure>>, String> {
     Ok(ticks
         .as_primitive::<Int64Type>()
         .iter()
-        .map(|ticks| Some(Measure::Nanoseconds(i128::from(ticks?) * factor)))
+        .map(|ticks| Some(ApproximateValue::Nanoseconds(i128::from(ticks?) * factor)))
         .collect())
 }
 

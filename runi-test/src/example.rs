@@ -1,21 +1,23 @@
 //! `Examples:`: runs a step or a scenario on rows from the feature file.
 
-use crate::capture::{Captured, Inputs, cell_texts};
-use crate::case::{Case, Expected};
-use crate::diff::{Scope, TableDiff, compare, compare_in_mode};
+use crate::capture::{CapturedRun, TestInputs, cell_texts};
+use crate::case::{TestCase, TestExpectation};
+use crate::diff::{ComparedColumns, TableDiff, compare, compare_in_mode};
 use crate::fill::{ExampleSource, fill};
 use crate::report::Outcome;
-use crate::table::Table;
+use crate::table::TestTable;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::datatypes::{
     DataType as ArrowType, Field as ArrowField, Schema as ArrowSchema, SchemaRef,
 };
 use runi_engine::source::plain;
 use runi_lang::ast::{
-    self, Arg, ArgValue, Args, Examples, FeatureFile, Module, ParamType, Scenario, Sink, SinkRoute,
-    Spanned, StepBody, StepDef, StepUse,
+    self, ArgValue, ExamplesBlock, FeatureFile, ModuleTag, ParamType, ScenarioDef, SinkRoute,
+    SinkTag, Spanned, StepBody, StepDef, StepUse, TagArg, TagArgs,
 };
-use runi_lang::check::{ContractEntry, Lookup, StepEntry, StepKey, build_pipelines, check_feature};
+use runi_lang::check::{
+    ContractEntry, StepEntry, StepKey, WorkspaceLookup, build_pipelines, check_feature,
+};
 use runi_lang::workspace::{Environment, Herd};
 use runi_model::contract::{Contract, Field, Sensitivity};
 use runi_model::diagnostic::TextRange;
@@ -29,7 +31,10 @@ use std::sync::Arc;
 /// The name of the contract for the rows of a step's example.
 const ROWS_CONTRACT: &str = "ExampleRows";
 
-pub(crate) fn scenario_case(pipeline: &Pipeline, example: &Examples) -> Result<Case, String> {
+pub(crate) fn scenario_case(
+    pipeline: &Pipeline,
+    example: &ExamplesBlock,
+) -> Result<TestCase, String> {
     let (mut names, mut sources) = (Vec::new(), Vec::new());
     for (node, source) in pipeline.sources() {
         names.push(node.name.as_str());
@@ -47,10 +52,10 @@ pub(crate) fn scenario_case(pipeline: &Pipeline, example: &Examples) -> Result<C
 pub(crate) fn step_case(
     path: &str,
     step: &StepDef,
-    example: &Examples,
-    lookup: &dyn Lookup,
+    example: &ExamplesBlock,
+    lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
-) -> Result<Case, String> {
+) -> Result<TestCase, String> {
     let (args, inputs) = step_inputs(step, example, lookup)?;
     let feature = feature_with_step(step, example, args, &inputs);
     let lookup = LookupWithInputs {
@@ -86,34 +91,34 @@ pub(crate) fn step_case(
 /// Fills the columns that the example omits, and writes the rows to files.
 fn case_with_rows(
     pipeline: &Pipeline,
-    example: &Examples,
+    example: &ExamplesBlock,
     names: &[&str],
     sources: &mut [ExampleSource<'_>],
-) -> Result<Case, String> {
+) -> Result<TestCase, String> {
     fill(sources)?;
-    let mut inputs = Inputs::temporary().map_err(|error| error.to_string())?;
+    let mut inputs = TestInputs::temporary().map_err(|error| error.to_string())?;
     for (name, source) in names.iter().zip(sources) {
         let file = format!("{name}.csv");
         std::fs::write(inputs.root.join(&file), source.table.to_input())
             .map_err(|error| error.to_string())?;
         inputs.locations.insert(
             (*name).to_owned(),
-            Location::new(file, Table::input_format()),
+            Location::new(file, TestTable::input_format()),
         );
     }
-    Ok(Case {
+    Ok(TestCase {
         pipeline: pipeline.clone(),
         inputs,
-        expected: Expected::Tables(example.clone()),
+        expected: TestExpectation::Tables(example.clone()),
     })
 }
 
 /// The input with this name. With `accept_unnamed`, it may also be a table without a name.
 fn input_table<'e>(
-    example: &'e Examples,
+    example: &'e ExamplesBlock,
     name: &str,
     accept_unnamed: bool,
-) -> Option<&'e ast::Table> {
+) -> Option<&'e ast::ExampleTable> {
     let named = example
         .input
         .iter()
@@ -130,11 +135,11 @@ fn input_table<'e>(
 struct StepInput {
     name: String,
     entry: ContractEntry,
-    table: Table,
+    table: TestTable,
 }
 
 impl StepInput {
-    fn new(name: &str, contract: Contract, path: Arc<str>, table: Table) -> Self {
+    fn new(name: &str, contract: Contract, path: Arc<str>, table: TestTable) -> Self {
         let binding = Arc::new(ContractBinding {
             hash: contract.hash(),
             contract,
@@ -161,8 +166,8 @@ pub(crate) fn table_parameters(
 }
 
 /// The argument `name=value`.
-fn argument(name: &str, value: &str, range: TextRange) -> Arg {
-    Arg {
+fn argument(name: &str, value: &str, range: TextRange) -> TagArg {
+    TagArg {
         name: Some(Spanned::new(name.to_owned(), range)),
         value: Spanned::new(ArgValue::Word(value.to_owned()), range),
     }
@@ -171,9 +176,9 @@ fn argument(name: &str, value: &str, range: TextRange) -> Arg {
 /// The arguments of a step's example, and its inputs: one for each table parameter, or else the rows on which the step works.
 fn step_inputs(
     step: &StepDef,
-    example: &Examples,
-    lookup: &dyn Lookup,
-) -> Result<(Args, Vec<StepInput>), String> {
+    example: &ExamplesBlock,
+    lookup: &dyn WorkspaceLookup,
+) -> Result<(TagArgs, Vec<StepInput>), String> {
     let params: Vec<_> = table_parameters(step).collect();
     if params.is_empty() {
         let rows = example.input.first().map(to_table).unwrap_or_default();
@@ -230,7 +235,7 @@ fn step_inputs(
 }
 
 /// Compares each expected table with its sink. A table needs no name if there is only one sink.
-pub(crate) fn judge(example: &Examples, captured: &Captured) -> Result<Outcome, String> {
+pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<Outcome, String> {
     let sinks: Vec<&str> = captured
         .sinks
         .keys()
@@ -262,7 +267,13 @@ pub(crate) fn judge(example: &Examples, captured: &Captured) -> Result<Outcome, 
                 key: captured.keys.get(name).cloned().unwrap_or_default(),
                 ..GoldenMode::default()
             };
-            let diff = compare_in_mode(&expected, schema, batches, Scope::ExpectedColumns, &mode)?;
+            let diff = compare_in_mode(
+                &expected,
+                schema,
+                batches,
+                ComparedColumns::ExpectedColumns,
+                &mode,
+            )?;
             lacks_rows |= diff.lacks_rows();
             diff
         };
@@ -300,7 +311,7 @@ const REASONS: &[(&str, &str)] = &[
 /// has a column with such a name, it takes precedence.
 fn quarantine_table(
     batches: &[RecordBatch],
-    expected: &Table,
+    expected: &TestTable,
 ) -> Result<(SchemaRef, Vec<RecordBatch>), String> {
     let mut rows: Vec<Vec<(String, Option<String>)>> = Vec::new();
     for batch in batches {
@@ -350,22 +361,22 @@ fn quarantine_table(
     Ok((schema, vec![batch]))
 }
 
-fn to_table(table: &ast::Table) -> Table {
+fn to_table(table: &ast::ExampleTable) -> TestTable {
     let rows = table
         .rows
         .iter()
         .map(|row| row.cells.iter().map(|cell| cell.value.clone()).collect())
         .collect();
-    Table::new(table.header.iter().map(|name| &name.value), rows)
+    TestTable::new(table.header.iter().map(|name| &name.value), rows)
 }
 
 /// The step's arguments, and the column that is passed for each column parameter: the one in `with`, or else the one with the
 /// parameter's name, or else the only column.
 fn column_arguments(
     step: &StepDef,
-    example: &Examples,
-    rows: &Table,
-) -> Result<(Args, BTreeMap<String, DataType>), String> {
+    example: &ExamplesBlock,
+    rows: &TestTable,
+) -> Result<(TagArgs, BTreeMap<String, DataType>), String> {
     let mut args = example.args.clone();
     let mut columns = BTreeMap::new();
     for param in &step.params {
@@ -395,7 +406,11 @@ fn column_arguments(
 }
 
 /// A contract for the rows: their columns, and those that the step needs.
-fn rows_contract(step: &StepDef, rows: &Table, columns: &BTreeMap<String, DataType>) -> Contract {
+fn rows_contract(
+    step: &StepDef,
+    rows: &TestTable,
+    columns: &BTreeMap<String, DataType>,
+) -> Contract {
     let needed = |name: &str| {
         step.needs
             .iter()
@@ -430,15 +445,15 @@ fn rows_contract(step: &StepDef, rows: &Table, columns: &BTreeMap<String, DataTy
 /// A feature with one scenario that reads the inputs, applies the step, and writes the result.
 fn feature_with_step(
     step: &StepDef,
-    example: &Examples,
-    args: Args,
+    example: &ExamplesBlock,
+    args: TagArgs,
     inputs: &[StepInput],
 ) -> FeatureFile {
     let range = example.range;
     let word = |name: &str, value: &str| argument(name, value, range);
-    let source = |input: &StepInput| ast::Source {
+    let source = |input: &StepInput| ast::SourceTag {
         name: Some(Spanned::new(input.name.clone(), range)),
-        args: Args {
+        args: TagArgs {
             items: vec![
                 word("type", "csv"),
                 word("path", "example.csv"),
@@ -449,8 +464,8 @@ fn feature_with_step(
         damaged: false,
         range,
     };
-    let scenario = Scenario {
-        module: Module {
+    let scenario = ScenarioDef {
+        module: ModuleTag {
             layer: None,
             domain: step.module.domain.clone(),
         },
@@ -470,8 +485,8 @@ fn feature_with_step(
             contract: None,
             range,
         }],
-        sinks: vec![Sink {
-            args: Args {
+        sinks: vec![SinkTag {
+            args: TagArgs {
                 items: vec![
                     word("type", "arrow"),
                     word("path", "rows.arrow"),
@@ -483,7 +498,7 @@ fn feature_with_step(
             damaged: false,
             range,
         }],
-        ..Scenario::default()
+        ..ScenarioDef::default()
     };
     FeatureFile {
         scenarios: vec![scenario],
@@ -494,11 +509,11 @@ fn feature_with_step(
 
 /// A lookup that also has the contracts of the inputs.
 struct LookupWithInputs<'a> {
-    lookup: &'a dyn Lookup,
+    lookup: &'a dyn WorkspaceLookup,
     inputs: &'a [StepInput],
 }
 
-impl Lookup for LookupWithInputs<'_> {
+impl WorkspaceLookup for LookupWithInputs<'_> {
     fn contract(&self, name: &str) -> Option<ContractEntry> {
         let input = self
             .inputs

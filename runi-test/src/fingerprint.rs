@@ -4,11 +4,11 @@
 //! in the same file, touches nothing.
 
 use crate::example::table_parameters;
-use crate::properties::Intent;
+use crate::properties::DeclaredIntent;
 use crate::suite::{Definition, Suite, Test};
 use crate::synthetic::ingredients;
 use runi_lang::ast::StepDef;
-use runi_lang::check::Lookup;
+use runi_lang::check::WorkspaceLookup;
 use runi_lang::workspace::files::Stat;
 use runi_lang::workspace::{FileTree, Workspace, plugin};
 use runi_model::diagnostic::TextRange;
@@ -132,7 +132,11 @@ impl Suite<'_> {
                 // Their rows depend only on the settings and on the scenario, which has the contracts of its sources. They follow no
                 // reference to another contract.
                 Definition::Properties(pipeline, settings) => {
-                    json!([scenario(pipeline)?, Intent::of(self, pipeline), settings])
+                    json!([
+                        scenario(pipeline)?,
+                        DeclaredIntent::of(self, pipeline),
+                        settings
+                    ])
                 }
                 Definition::Golden(pipeline, golden) => {
                     let data = |path: &str| {

@@ -5,18 +5,18 @@ mod output;
 mod problem;
 mod update;
 
-pub(crate) use before::Before;
-pub use problem::Problem;
+pub(crate) use before::InitialRows;
+pub use problem::GoldenProblem;
 pub use update::Updates;
 
-use crate::capture::{Captured, Inputs};
-use crate::case::{Case, Expected};
-use crate::diff::{Scope, TableDiff, canonical_texts, compare_in_mode};
+use crate::capture::{CapturedRun, TestInputs};
+use crate::case::{TestCase, TestExpectation};
+use crate::diff::{ComparedColumns, TableDiff, canonical_texts, compare_in_mode};
 use crate::report::{Outcome, row_text};
-use crate::synthetic::Rejected;
-use crate::table::{Row, Table, TableError, extension};
+use crate::synthetic::ExpectedRejections;
+use crate::table::{TableError, TestRow, TestTable, extension};
 use arrow::datatypes::SchemaRef;
-use output::{Output, output};
+use output::{GoldenOutput, output};
 use runi_engine::source::shapes::detect_text;
 use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
 use runi_model::ir::{
@@ -33,11 +33,11 @@ const CORRECT: &str = "correct the file, or run `runi test --update`";
 pub(crate) fn case(
     pipeline: &Pipeline,
     golden: &GoldenNode,
-    generated: Option<(Inputs, Rejected)>,
+    generated: Option<(TestInputs, ExpectedRejections)>,
     root: &Path,
-) -> Result<Case, String> {
+) -> Result<TestCase, String> {
     let (mut inputs, planned) =
-        generated.unwrap_or_else(|| (Inputs::in_workspace(root), Rejected::new()));
+        generated.unwrap_or_else(|| (TestInputs::in_workspace(root), ExpectedRejections::new()));
     for (view, path) in &golden.inputs {
         let declared = pipeline
             .sources()
@@ -57,28 +57,28 @@ pub(crate) fn case(
         .as_ref()
         .zip(pipeline.sinks.iter().find(|sink| sink.name == golden.sink))
     {
-        inputs.before = Some(Before::read(root, path, sink)?);
+        inputs.before = Some(InitialRows::read(root, path, sink)?);
     }
-    Ok(Case {
+    Ok(TestCase {
         pipeline: pipeline.clone(),
         inputs,
-        expected: Expected::Golden(golden.clone(), root.to_owned(), planned),
+        expected: TestExpectation::Golden(golden.clone(), root.to_owned(), planned),
     })
 }
 
 /// Compares an output with its golden.
 pub(crate) fn judge(
     golden: &GoldenNode,
-    captured: &Captured,
+    captured: &CapturedRun,
     root: &Path,
 ) -> Result<Outcome, String> {
-    let Output {
+    let GoldenOutput {
         rows,
         mut key,
         left_out,
     } = output(golden, captured)?;
     let (schema, batches, path) = (rows.schema(), [rows], golden.output.as_str());
-    let actual = || Table::from_batches(&schema, &batches);
+    let actual = || TestTable::from_batches(&schema, &batches);
     if !golden.mode.key.is_empty()
         && let Some((_, cells)) = repeated_key(&actual()?, &schema, &key)?
     {
@@ -87,12 +87,12 @@ pub(crate) fn judge(
             REPEATED_KEY.id, golden.sink
         ));
     }
-    let (mut expected, lines, mut problem) = match Table::read(root, path, &schema) {
+    let (mut expected, lines, mut problem) = match TestTable::read(root, path, &schema) {
         Ok((expected, lines)) => (expected, lines, None),
         Err(TableError::Missing) => (
-            Table::default(),
+            TestTable::default(),
             Vec::new(),
-            Some(Problem::new(
+            Some(GoldenProblem::new(
                 &MISSING,
                 path,
                 None,
@@ -101,9 +101,15 @@ pub(crate) fn judge(
             )),
         ),
         Err(TableError::Content { line, message }) => (
-            Table::default(),
+            TestTable::default(),
             Vec::new(),
-            Some(Problem::new(&UNREADABLE, path, line, message, CORRECT)),
+            Some(GoldenProblem::new(
+                &UNREADABLE,
+                path,
+                line,
+                message,
+                CORRECT,
+            )),
         ),
         Err(error @ TableError::Io { .. }) => {
             return Err(format!(
@@ -123,7 +129,7 @@ pub(crate) fn judge(
                 "columns".to_owned()
             };
             let message = format!("the file is empty, but `{}` has {content}", golden.sink);
-            problem = Some(Problem::new(&EMPTY, path, None, message, UPDATE));
+            problem = Some(GoldenProblem::new(&EMPTY, path, None, message, UPDATE));
         }
         expected.columns = schema
             .fields()
@@ -143,7 +149,7 @@ pub(crate) fn judge(
         &expected,
         &schema,
         &batches,
-        Scope::All,
+        ComparedColumns::All,
         &GoldenMode {
             key,
             ..golden.mode.clone()
@@ -155,7 +161,7 @@ pub(crate) fn judge(
         && let Some((at, cells)) = repeated_key(&expected, &schema, &golden.mode.key)?
     {
         let message = format!("an earlier row also has the key {cells}");
-        diff.problem = Some(Problem::new(
+        diff.problem = Some(GoldenProblem::new(
             &REPEATED_KEY,
             path,
             lines.get(at).copied(),
@@ -184,9 +190,9 @@ pub(crate) fn judge(
 fn other_schema(
     golden: &GoldenNode,
     diff: &TableDiff,
-    expected: &Table,
+    expected: &TestTable,
     lines: &[usize],
-) -> Option<Problem> {
+) -> Option<GoldenProblem> {
     let (path, sink) = (golden.output.as_str(), &golden.sink);
     let (line, message) = if let Some(name) = diff.missing_columns.first() {
         (
@@ -202,11 +208,17 @@ fn other_schema(
         let cell = diff.unreadable.first()?;
         (lines.get(cell.row - 1).copied(), cell.to_string())
     };
-    Some(Problem::new(&OTHER_SCHEMA, path, line, message, CORRECT))
+    Some(GoldenProblem::new(
+        &OTHER_SCHEMA,
+        path,
+        line,
+        message,
+        CORRECT,
+    ))
 }
 
 /// The line of the header. In JSON, that of the first row with a value in the column, or else that of the first row.
-fn line_of_column(table: &Table, lines: &[usize], path: &str, name: &str) -> Option<usize> {
+fn line_of_column(table: &TestTable, lines: &[usize], path: &str, name: &str) -> Option<usize> {
     let row = table
         .position(name)
         .and_then(|at| table.rows.iter().position(|row| row[at].is_some()));
@@ -235,11 +247,11 @@ pub(crate) fn key_of(sink: &SinkNode) -> Vec<String> {
 
 /// The index of the first row whose key an earlier row has, and this key as text. `schema` has the types.
 fn repeated_key(
-    table: &Table,
+    table: &TestTable,
     schema: &SchemaRef,
     key: &[String],
 ) -> Result<Option<(usize, String)>, String> {
-    let mut keys = vec![Row::new(); if key.is_empty() { 0 } else { table.rows.len() }];
+    let mut keys = vec![TestRow::new(); if key.is_empty() { 0 } else { table.rows.len() }];
     for name in key {
         let (Some(at), Ok(field)) = (table.position(name), schema.field_with_name(name)) else {
             return Ok(None);

@@ -1,7 +1,7 @@
 //! Builds parts of pipelines, and finds those of compiled ones.
 
-use runi_lang::ast::{Scenario, StepDef, StepUse};
-use runi_lang::check::Lookup;
+use runi_lang::ast::{ScenarioDef, StepDef, StepUse};
+use runi_lang::check::WorkspaceLookup;
 use runi_model::contract::Contract;
 use runi_model::ir::{
     ContractBinding, Format, Location, Node, NodeId, NodeKind, Origin, Pipeline, Route, SinkColumn,
@@ -125,9 +125,9 @@ pub(crate) fn readers<'p>(
 /// The file and the text of the reusable step that the compiler has chosen: that of the named domain, or of the scenario's file `path`,
 /// or of the scenario's domain.
 pub(crate) fn definition(
-    lookup: &dyn Lookup,
+    lookup: &dyn WorkspaceLookup,
     path: &str,
-    scenario: &Scenario,
+    scenario: &ScenarioDef,
     step: &StepUse,
 ) -> Option<(Arc<str>, Arc<StepDef>)> {
     let mut all = lookup.steps(&step.name.value);

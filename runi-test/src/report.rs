@@ -3,8 +3,8 @@
 mod markdown;
 
 use crate::diff::{ChangedCell, InvalidCell, TableDiff};
-use crate::properties::Finding;
-use crate::table::Row;
+use crate::properties::PropertyFinding;
+use crate::table::TestRow;
 use runi_model::diagnostics::goldens::UNREADABLE;
 use runi_model::diagnostics::quoted_list;
 use runi_model::text::{number, plural};
@@ -49,7 +49,7 @@ pub enum Outcome {
     },
     #[serde(rename = "failed")]
     Violated {
-        findings: Vec<Finding>,
+        findings: Vec<PropertyFinding>,
         notes: Vec<String>,
     },
     /// The test could not run.
@@ -127,7 +127,7 @@ impl TestResult {
 }
 
 /// The examples keep the indentation of a scenario, so that they can be pasted.
-fn write_findings(out: &mut String, findings: &[Finding], notes: &[String]) {
+fn write_findings(out: &mut String, findings: &[PropertyFinding], notes: &[String]) {
     for finding in findings {
         line(
             out,
@@ -163,7 +163,7 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
     for note in notes(diff, shown) {
         line(out, format_args!("           {note}"));
     }
-    let whole = |cells: &Row, is_added: bool| {
+    let whole = |cells: &TestRow, is_added: bool| {
         row_text(
             diff.columns
                 .iter()

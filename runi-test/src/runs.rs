@@ -1,6 +1,6 @@
 //! Runs tests in parallel, and repeats them to find flakes.
 
-use crate::case::Case;
+use crate::case::TestCase;
 use crate::report::{Outcome, TestResult};
 use crate::suite::{Definition, Suite, Test};
 use crate::{parallel, synthetic};
@@ -90,7 +90,7 @@ impl Suite<'_> {
     }
 }
 
-fn run(test: &Test<'_>, case: &Case, repeat: Repeat) -> TestRuns {
+fn run(test: &Test<'_>, case: &TestCase, repeat: Repeat) -> TestRuns {
     let start = Instant::now();
     let attempt = || test.result(case.run(&case.pipeline));
     let mut all = TestRuns::once(attempt(), Duration::ZERO);

@@ -1,13 +1,13 @@
 //! Runs the tests of a workspace: the examples of its steps and scenarios, and its goldens.
 
-use crate::capture::Inputs;
-use crate::case::{Case, Expected};
-use crate::properties::{Intent, Settings};
+use crate::capture::TestInputs;
+use crate::case::{TestCase, TestExpectation};
+use crate::properties::{DeclaredIntent, Settings};
 use crate::report::{Outcome, TestResult};
 use crate::runs::Repeat;
 use crate::{example, golden, synthetic};
-use runi_lang::ast::{Examples, StepDef};
-use runi_lang::check::{Lookup, ScenarioFacts};
+use runi_lang::ast::{ExamplesBlock, StepDef};
+use runi_lang::check::{ScenarioFacts, WorkspaceLookup};
 use runi_lang::select::{SelectError, select};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostic::render::LineIndex;
@@ -22,14 +22,14 @@ use std::path::Path;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
     /// The scenarios and steps whose tests run. `None` for all.
-    selected: Option<Selected>,
+    selected: Option<SelectedSlugs>,
     /// `None` if the properties of the scenarios are not checked.
     properties: Option<Settings>,
 }
 
 /// Slugs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Selected {
+struct SelectedSlugs {
     scenarios: BTreeSet<String>,
     steps: BTreeSet<String>,
 }
@@ -48,7 +48,7 @@ impl Selection {
             .map(|(_, scenario)| scenario)
             .collect();
         let steps: Vec<String> = workspace.lookup().step_names();
-        let mut selected = Selected::default();
+        let mut selected = SelectedSlugs::default();
         for name in names {
             let matching_steps: Vec<String> = steps
                 .iter()
@@ -81,7 +81,7 @@ impl Selection {
 
     pub(crate) fn of_scenario(slug: &str) -> Self {
         Self {
-            selected: Some(Selected {
+            selected: Some(SelectedSlugs {
                 scenarios: BTreeSet::from([slug.to_owned()]),
                 steps: BTreeSet::new(),
             }),
@@ -145,8 +145,8 @@ impl Test<'_> {
 pub enum Definition<'a> {
     Golden(&'a Pipeline, &'a GoldenNode),
     Synthetic(&'a Pipeline, &'a SyntheticNode),
-    ScenarioExample(&'a Pipeline, Examples),
-    StepExample(Box<StepDef>, Examples),
+    ScenarioExample(&'a Pipeline, ExamplesBlock),
+    StepExample(Box<StepDef>, ExamplesBlock),
     Properties(&'a Pipeline, Settings),
 }
 
@@ -182,7 +182,7 @@ impl<'a> Suite<'a> {
                 continue;
             };
             let lines = LineIndex::new(&text);
-            let example_test = |owner: &str, example: &Examples, definition| Test {
+            let example_test = |owner: &str, example: &ExamplesBlock, definition| Test {
                 name: format!("{owner}: {}", example.title.value),
                 path: path.to_owned(),
                 line: lines.position(example.range.start()).line,
@@ -245,7 +245,7 @@ impl<'a> Suite<'a> {
     ///
     /// # Errors
     /// The message says why the test cannot run.
-    pub fn case(&self, test: &Test<'_>) -> Result<Case, String> {
+    pub fn case(&self, test: &Test<'_>) -> Result<TestCase, String> {
         match &test.definition {
             Definition::Golden(pipeline, golden) => {
                 let generated = pipeline
@@ -255,10 +255,10 @@ impl<'a> Suite<'a> {
             }
             Definition::Synthetic(pipeline, synthetic) => {
                 let (inputs, rejected) = synthetic::inputs(pipeline, synthetic, self.workspace)?;
-                Ok(Case {
+                Ok(TestCase {
                     pipeline: (*pipeline).clone(),
                     inputs,
-                    expected: Expected::Rejected(rejected),
+                    expected: TestExpectation::Rejected(rejected),
                 })
             }
             Definition::ScenarioExample(pipeline, example) => {
@@ -271,10 +271,13 @@ impl<'a> Suite<'a> {
                 &self.workspace.lookup(),
                 self.engine,
             ),
-            Definition::Properties(pipeline, settings) => Ok(Case {
+            Definition::Properties(pipeline, settings) => Ok(TestCase {
                 pipeline: (*pipeline).clone(),
-                inputs: Inputs::temporary().map_err(|error| error.to_string())?,
-                expected: Expected::Properties(Intent::of(self, pipeline), *settings),
+                inputs: TestInputs::temporary().map_err(|error| error.to_string())?,
+                expected: TestExpectation::Properties(
+                    DeclaredIntent::of(self, pipeline),
+                    *settings,
+                ),
             }),
         }
     }

@@ -1,11 +1,11 @@
 //! `@synthetic`: generates the rows of all sources of a scenario, and expects that each violating row is set aside by exactly its rule.
 
-use crate::capture::{Captured, INVALID, Inputs};
+use crate::capture::{CapturedRun, INVALID, TestInputs};
 use crate::diff::compare;
 use crate::report::{Outcome, QuarantinedRow};
 use crate::rules::compile_rules;
-use crate::synth::{Generator, Options, SynthError, Violation, Violations};
-use crate::table::Table;
+use crate::synth::{Generator, Options, SynthError, SyntheticViolation, Violations};
+use crate::table::TestTable;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, UInt64Array};
 use arrow::compute::filter_record_batch;
 use arrow::ipc::writer::FileWriter;
@@ -33,7 +33,7 @@ pub(crate) const HELP: &str = "synthetic rows have the most extreme values that 
     if real rows cannot have them, give the field a `@range` or a `@rule`";
 
 /// For each source, the rows that its contract must set aside.
-pub(crate) type Rejected = Vec<(String, Vec<Violation>)>;
+pub(crate) type ExpectedRejections = Vec<(String, Vec<SyntheticViolation>)>;
 
 /// The sources that get rows, with their contracts. One that reads an earlier output stays empty.
 fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &Contract)> {
@@ -49,7 +49,7 @@ pub(crate) fn inputs(
     pipeline: &Pipeline,
     synthetic: &SyntheticNode,
     workspace: &Workspace,
-) -> Result<(Inputs, Rejected), String> {
+) -> Result<(TestInputs, ExpectedRejections), String> {
     generate(pipeline, synthetic, &workspace.contracts()).map_err(|error| shown(error, workspace))
 }
 
@@ -58,15 +58,15 @@ pub(crate) fn generate(
     pipeline: &Pipeline,
     synthetic: &SyntheticNode,
     contracts: &[ContractEntry],
-) -> Result<(Inputs, Rejected), SynthError> {
+) -> Result<(TestInputs, ExpectedRejections), SynthError> {
     let mut options = Options::new(synthetic.rows, synthetic.seed);
     options.rows_of = sources(pipeline)
         .map(|(_, contract)| (contract.name.clone(), synthetic.rows))
         .collect();
-    let mut inputs = Inputs::temporary()?;
+    let mut inputs = TestInputs::temporary()?;
     // A source whose key has few values gets fewer rows. References must not lead beyond them, so all sources are then written again.
     loop {
-        let (before, mut rejected) = (options.rows_of.clone(), Rejected::new());
+        let (before, mut rejected) = (options.rows_of.clone(), ExpectedRejections::new());
         for (at, (name, contract)) in sources(pipeline).enumerate() {
             let file = format!("synthetic-{at}.arrow");
             let (valid, violations) =
@@ -120,7 +120,7 @@ fn write(
     contracts: &[ContractEntry],
     options: &Options,
     path: &Path,
-) -> Result<(u64, Vec<Violation>), SynthError> {
+) -> Result<(u64, Vec<SyntheticViolation>), SynthError> {
     let (rules, rows) = (
         quarantining_rules(contract, options)?,
         options
@@ -189,7 +189,7 @@ fn write(
             }));
             let row = valid + kept.iter().filter(|kept| **kept).count() as u64;
             expected.extend(broken.filter(|_| kept.last() == Some(&true)).map(|broken| {
-                Violation {
+                SyntheticViolation {
                     row,
                     rule: broken.rule.clone(),
                 }
@@ -259,7 +259,10 @@ fn most_rows(
 }
 
 /// Compares the rows that the sources have set aside with the expected ones. Steps and sinks may set further rows aside.
-pub(crate) fn judge(rejected: &Rejected, captured: &Captured) -> Result<Outcome, String> {
+pub(crate) fn judge(
+    rejected: &ExpectedRejections,
+    captured: &CapturedRun,
+) -> Result<Outcome, String> {
     let all = rejected.iter().flat_map(|(source, violations)| {
         violations.iter().map(move |violation| (source, violation))
     });
@@ -272,7 +275,7 @@ pub(crate) fn judge(rejected: &Rejected, captured: &Captured) -> Result<Outcome,
             ]
         })
         .collect();
-    let expected = Table::new(["source", "row", "rules"], rows);
+    let expected = TestTable::new(["source", "row", "rules"], rows);
     let mut found = captured.quarantined();
     found.retain(|row| rejected.iter().any(|(source, _)| *source == row.stage));
     let actual = RecordBatch::try_from_iter([
@@ -315,7 +318,7 @@ pub(crate) fn judge(rejected: &Rejected, captured: &Captured) -> Result<Outcome,
 }
 
 /// A note if a stage has set all rows aside, or is a sink without rows. The test passes, because real rows may get further.
-fn dead_end(stage: &StageRecord, captured: &Captured) -> Option<String> {
+fn dead_end(stage: &StageRecord, captured: &CapturedRun) -> Option<String> {
     if stage.rows_in == 0 {
         let sink = stage
             .name
@@ -339,7 +342,7 @@ fn dead_end(stage: &StageRecord, captured: &Captured) -> Option<String> {
 }
 
 /// Whether the row was made to be set aside.
-pub(crate) fn is_planned(rejected: &Rejected, row: &QuarantinedRow) -> bool {
+pub(crate) fn is_planned(rejected: &ExpectedRejections, row: &QuarantinedRow) -> bool {
     rejected.iter().any(|(source, violations)| {
         *source == row.stage
             && violations

@@ -21,13 +21,13 @@ const MAX_BYTES: usize = 16 << 20;
 const INPUT_NULL: &str = "\\N";
 
 /// `None` is null.
-pub type Row = Vec<Option<String>>;
+pub type TestRow = Vec<Option<String>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Table {
+pub struct TestTable {
     pub columns: Vec<String>,
     /// Rows, each as long as `columns`.
-    pub rows: Vec<Row>,
+    pub rows: Vec<TestRow>,
     /// Columns that are written to JSON without quotes: booleans, numbers except decimals, lists, structs and maps.
     pub unquoted: BTreeSet<String>,
     /// Columns with `json` in their type. Their texts are written unchanged, so that numbers keep all digits.
@@ -65,10 +65,10 @@ fn content(line: usize, message: impl Into<String>) -> TableError {
     }
 }
 
-impl Table {
+impl TestTable {
     pub(crate) fn new(
         columns: impl IntoIterator<Item = impl Into<String>>,
-        rows: Vec<Row>,
+        rows: Vec<TestRow>,
     ) -> Self {
         Self {
             columns: columns.into_iter().map(Into::into).collect(),
@@ -85,7 +85,7 @@ impl Table {
     pub(crate) fn select<'n>(&self, names: impl Iterator<Item = &'n String>) -> Self {
         let (names, from): (Vec<&String>, Vec<Option<usize>>) =
             names.map(|name| (name, self.position(name))).unzip();
-        let cells = |row: &Row| -> Row {
+        let cells = |row: &TestRow| -> TestRow {
             from.iter()
                 .map(|at| row.get((*at)?).cloned().flatten())
                 .collect()
@@ -337,7 +337,7 @@ impl Table {
                 .unwrap_or_else(|| Value::String(text.clone()))
                 .to_string()
         };
-        let line = |row: &Row| {
+        let line = |row: &TestRow| {
             let cells = self.columns.iter().zip(row);
             let pairs = cells.map(|(column, cell)| {
                 format!("{}: {}", Value::String(column.clone()), value(column, cell))
@@ -367,7 +367,7 @@ impl Table {
             }
         }
         for batch in batches {
-            let shown: Vec<Row> = batch
+            let shown: Vec<TestRow> = batch
                 .columns()
                 .iter()
                 .map(texts)
@@ -390,7 +390,7 @@ pub(crate) fn extension(path: &str) -> Option<&str> {
 }
 
 /// Every value of a column as text; nested values as JSON.
-pub(crate) fn texts(column: &ArrayRef) -> Result<Row, String> {
+pub(crate) fn texts(column: &ArrayRef) -> Result<TestRow, String> {
     plain::texts(column).or_else(|_| {
         // Types that Runi does not have, such as durations, use Arrow's format.
         let options = arrow::util::display::FormatOptions::default();
@@ -487,16 +487,16 @@ mod tests {
             vec![some("x\"y"), None, some("18446744073709551615")],
             vec![some(""), some("1\n2"), some("NaN")],
         ];
-        let wide = Table {
+        let wide = TestTable {
             unquoted: BTreeSet::from(["n".to_owned()]),
-            ..Table::new(["a", "b,c", "n"], rows)
+            ..TestTable::new(["a", "b,c", "n"], rows)
         };
-        let narrow = Table::new(["a"], vec![vec![None], vec![some("")], vec![some("null")]]);
+        let narrow = TestTable::new(["a"], vec![vec![None], vec![some("")], vec![some("null")]]);
         let dir = tempfile::tempdir().unwrap();
         for table in [wide, narrow] {
             for name in ["t.csv", "t.json", "t.jsonl"] {
                 table.write(dir.path(), name).unwrap();
-                let (read, _) = Table::read(dir.path(), name, &Schema::empty()).unwrap();
+                let (read, _) = TestTable::read(dir.path(), name, &Schema::empty()).unwrap();
                 assert_eq!(
                     (read.columns, read.rows),
                     (table.columns.clone(), table.rows.clone()),
@@ -510,7 +510,7 @@ mod tests {
 
     #[test]
     fn duplicate_columns_are_invalid() {
-        assert!(Table::from_csv("a,a\n1,2\n").is_err());
-        assert!(Table::from_json("{\"a\": 1, \"a\": 2}\n", &Schema::empty()).is_err());
+        assert!(TestTable::from_csv("a,a\n1,2\n").is_err());
+        assert!(TestTable::from_json("{\"a\": 1, \"a\": 2}\n", &Schema::empty()).is_err());
     }
 }

@@ -3,7 +3,7 @@
 use crate::capture::CaptureError;
 use crate::limits::read_output;
 use crate::pipelines;
-use crate::table::Table;
+use crate::table::TestTable;
 use arrow::error::ArrowError;
 use arrow::ipc::reader::FileReader;
 use arrow::ipc::writer::FileWriter;
@@ -34,10 +34,10 @@ pub fn rows(
     node: &Node,
     limit: usize,
     options: &RunOptions,
-) -> Result<Table, CaptureError> {
+) -> Result<TestTable, CaptureError> {
     let (_directory, path) = write(pipeline, node, Some(limit), options)?;
     let (schema, batches) = read_output(&path)?;
-    Table::from_batches(&schema, &batches)
+    TestTable::from_batches(&schema, &batches)
         .map_err(|message| EngineError::engine("cannot show the rows")(message).into())
 }
 

@@ -1,9 +1,9 @@
 //! Finds the items that differ between the two versions.
 
-use crate::change::{Change, Item, ItemKind};
+use crate::change::{ChangedItem, ItemChange, ItemKind};
 use crate::contract::{self, MakeEngine};
-use crate::feature::{self, Features};
-use crate::plans::Plans;
+use crate::feature::{self, FeatureSet};
+use crate::plans::ComparedPlans;
 use crate::policy;
 use crate::report::{Diff, Status};
 use crate::request::Pair;
@@ -20,18 +20,18 @@ use std::sync::Arc;
 
 /// An item that differs, before its changes are judged.
 #[derive(Debug)]
-pub(super) struct Draft {
-    pub(super) item: Item,
+pub(super) struct DraftItemDiff {
+    pub(super) item: ChangedItem,
     pub(super) status: Status,
     pub(super) paths: [Option<Arc<str>>; 2],
     /// The old and the new contract, if the item is a contract.
     pub(super) contracts: [Option<ParsedContract>; 2],
     /// The `@accept` tags of a scenario or step. Those of a contract are part of the contract.
     pub(super) accepted: Vec<(Accept, Place)>,
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Vec<ItemChange>,
 }
 
-impl Draft {
+impl DraftItemDiff {
     pub(super) fn has_accepts(&self) -> bool {
         let mut contracts = self.contracts.iter().flatten();
         !self.accepted.is_empty() || contracts.any(|parsed| !parsed.contract.accepted.is_empty())
@@ -44,7 +44,7 @@ pub(super) fn contracts(
     after: &ParsedFiles,
     settings: &CompatibilitySettings,
     make_engine: MakeEngine<'_>,
-) -> Vec<Draft> {
+) -> Vec<DraftItemDiff> {
     let names: BTreeSet<&String> = before
         .contracts
         .keys()
@@ -62,8 +62,8 @@ fn contract_draft(
     after: &ParsedFiles,
     settings: &CompatibilitySettings,
     make_engine: MakeEngine<'_>,
-) -> Option<Draft> {
-    let item = Item::contract(name);
+) -> Option<DraftItemDiff> {
+    let item = ChangedItem::contract(name);
     let contracts = [before, after].map(|parsed| parsed.contracts.get(name).cloned());
     let (status, changes) = match &contracts {
         [Some(old), Some(new)] => {
@@ -93,7 +93,7 @@ fn contract_draft(
     let paths = contracts
         .each_ref()
         .map(|contract| Some(Arc::clone(&contract.as_ref()?.path)));
-    Some(Draft {
+    Some(DraftItemDiff {
         item,
         status,
         paths,
@@ -125,13 +125,13 @@ fn with_default_compatibility(
 pub(super) fn features(
     before: &ParsedFiles,
     after: &ParsedFiles,
-    plans: &Plans,
+    plans: &ComparedPlans,
     engine: &dyn SqlEngine,
-) -> Vec<Draft> {
-    let old = Features::from_files(&feature_files(before), &plans.before);
-    let new = Features::from_files(&feature_files(after), &plans.after);
+) -> Vec<DraftItemDiff> {
+    let old = FeatureSet::from_files(&feature_files(before), &plans.before);
+    let new = FeatureSet::from_files(&feature_files(after), &plans.after);
     let (old_paths, new_paths) = (paths_by_item(before), paths_by_item(after));
-    let mut drafts: BTreeMap<Item, Draft> = BTreeMap::new();
+    let mut drafts: BTreeMap<ChangedItem, DraftItemDiff> = BTreeMap::new();
     for change in feature::compare(&old, &new, engine) {
         let item = change.item.clone();
         let paths = [old_paths.get(&item).cloned(), new_paths.get(&item).cloned()];
@@ -151,7 +151,7 @@ pub(super) fn features(
             let accepted = accepts(after, &item)
                 .or_else(|| accepts(before, &item))
                 .unwrap_or_default();
-            Draft {
+            DraftItemDiff {
                 item,
                 status,
                 paths,
@@ -174,16 +174,18 @@ fn feature_files(parsed: &ParsedFiles) -> Vec<(&str, &FeatureFile)> {
 }
 
 /// The paths of all scenarios and reusable steps.
-fn paths_by_item(parsed: &ParsedFiles) -> BTreeMap<Item, Arc<str>> {
+fn paths_by_item(parsed: &ParsedFiles) -> BTreeMap<ChangedItem, Arc<str>> {
     parsed
         .features
         .iter()
-        .flat_map(|(path, feature)| Item::all_in(feature).map(move |item| (item, Arc::clone(path))))
+        .flat_map(|(path, feature)| {
+            ChangedItem::all_in(feature).map(move |item| (item, Arc::clone(path)))
+        })
         .collect()
 }
 
 /// The `@accept` tags of a scenario or step. `None` if this version does not have the item.
-fn accepts(parsed: &ParsedFiles, item: &Item) -> Option<Vec<(Accept, Place)>> {
+fn accepts(parsed: &ParsedFiles, item: &ChangedItem) -> Option<Vec<(Accept, Place)>> {
     parsed.features.iter().find_map(|(path, feature)| {
         let accepted = match item.kind {
             ItemKind::Scenario => {
@@ -207,7 +209,7 @@ fn accepts(parsed: &ParsedFiles, item: &Item) -> Option<Vec<(Accept, Place)>> {
 }
 
 /// The changed settings. Also adds the texts of their files to the diff.
-pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<Draft> {
+pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<DraftItemDiff> {
     let changes = policy::compare(pair);
     if changes.is_empty() {
         return None;
@@ -237,7 +239,7 @@ pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<Draft> {
     let path: Arc<str> = manifest::FILE.into();
     let paths = [Some(Arc::clone(&path)), Some(path)];
     let accepted = policy::accepts(pair);
-    Some(Draft {
+    Some(DraftItemDiff {
         item: pair.workspace_item(),
         status: Status::Changed,
         paths,
@@ -248,7 +250,7 @@ pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<Draft> {
 }
 
 /// Adds changes to the drafts of their scenarios.
-pub(super) fn add_scenario_changes(drafts: &mut Vec<Draft>, changes: &[ScenarioChange]) {
+pub(super) fn add_scenario_changes(drafts: &mut Vec<DraftItemDiff>, changes: &[ScenarioChange]) {
     for ScenarioChange {
         change,
         files,
@@ -263,7 +265,7 @@ pub(super) fn add_scenario_changes(drafts: &mut Vec<Draft>, changes: &[ScenarioC
         let paths = files
             .each_ref()
             .map(|file| file.as_ref().map(|(path, _)| Arc::clone(path)));
-        drafts.push(Draft {
+        drafts.push(DraftItemDiff {
             item: change.item.clone(),
             status: if paths[0].is_none() {
                 Status::Added

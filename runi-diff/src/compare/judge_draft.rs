@@ -1,13 +1,13 @@
 //! Judges the changes of one item, and compares a contract with its earlier versions.
 
 use super::CompareOptions;
-use super::draft::Draft;
+use super::draft::DraftItemDiff;
 use crate::change::{FileSpan, ItemKind};
 use crate::contract::find_nested_field;
 use crate::finding::Finding;
-use crate::git::{CodeOwners, Tag};
+use crate::git::{CodeOwners, GitTag};
 use crate::history::{self, TaggedContract};
-use crate::judge::{EarlierVersion, ItemChanges, Judge};
+use crate::judge::{CompatibilityJudge, EarlierVersion, ItemChanges};
 use crate::policy;
 use crate::report::{Diff, ItemDiff};
 use crate::request::{Pair, RequestError};
@@ -27,7 +27,7 @@ pub(super) struct DraftJudge<'a> {
     /// The errors that only the new version has.
     pub(super) errors: &'a [Diagnostic],
     /// The tags that each history includes. Many contracts have the same history.
-    pub(super) tags: Vec<(History, Vec<Tag>)>,
+    pub(super) tags: Vec<(History, Vec<GitTag>)>,
 }
 
 impl DraftJudge<'_> {
@@ -35,8 +35,12 @@ impl DraftJudge<'_> {
     ///
     /// # Errors
     /// If an earlier version cannot be read.
-    pub(super) fn judge(&mut self, draft: Draft, diff: &mut Diff) -> Result<(), RequestError> {
-        let Draft {
+    pub(super) fn judge(
+        &mut self,
+        draft: DraftItemDiff,
+        diff: &mut Diff,
+    ) -> Result<(), RequestError> {
+        let DraftItemDiff {
             item,
             status,
             paths: [path_before, path_after],
@@ -88,7 +92,7 @@ impl DraftJudge<'_> {
                 [path_before.as_deref(), path_after.as_deref()],
             )
         };
-        let judge = Judge {
+        let judge = CompatibilityJudge {
             settings,
             today: self.options.today,
             make_engine: self.options.make_engine,

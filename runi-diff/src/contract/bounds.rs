@@ -8,14 +8,14 @@ use runi_model::types::DataType;
 use std::cmp::Ordering;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Bound {
+pub(super) struct RangeBound {
     value: BigDecimal,
     exclusive: bool,
     /// Whether this is a local time in another zone than UTC, which cannot be compared with an instant.
     is_local: bool,
 }
 
-impl Bound {
+impl RangeBound {
     fn new(value: impl Into<BigDecimal>, exclusive: bool) -> Self {
         Self {
             value: value.into(),
@@ -76,20 +76,20 @@ impl Bound {
 
 /// The bounds of a range. `None` means unbounded.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Bounds {
-    pub(super) min: Option<Bound>,
-    pub(super) max: Option<Bound>,
+pub(super) struct RangeLimits {
+    pub(super) min: Option<RangeBound>,
+    pub(super) max: Option<RangeBound>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Move {
+pub(super) enum BoundShift {
     /// Fewer values are valid.
     Tighter,
     /// More values are valid.
     Looser,
 }
 
-impl Bounds {
+impl RangeLimits {
     /// Parses the bounds of `range` as values of `ty`. `None` if a bound cannot be parsed as `ty`.
     pub(super) fn parse(range: Option<&ValueRange>, ty: &DataType) -> Option<Self> {
         let Some(range) = range else {
@@ -97,7 +97,7 @@ impl Bounds {
         };
         let bound = |text: &Option<String>, step: i128| match text {
             None => Some(None),
-            Some(text) => Bound::parse(text, ty, range.exclusive, step).map(Some),
+            Some(text) => RangeBound::parse(text, ty, range.exclusive, step).map(Some),
         };
         Some(Self {
             min: bound(&range.min, 1)?,
@@ -142,14 +142,14 @@ impl Bounds {
 
     /// Whether it can be decided how the bounds moved.
     pub(super) fn is_comparable(&self, to: &Self) -> bool {
-        let are_comparable = |a: &Option<Bound>, b: &Option<Bound>| {
+        let are_comparable = |a: &Option<RangeBound>, b: &Option<RangeBound>| {
             a.iter().zip(b).all(|(a, b)| a.is_local == b.is_local)
         };
         are_comparable(&self.min, &to.min) && are_comparable(&self.max, &to.max)
     }
 
     /// How the lower and the upper bound moved.
-    pub(super) fn moved(&self, to: &Self) -> (Option<Move>, Option<Move>) {
+    pub(super) fn moved(&self, to: &Self) -> (Option<BoundShift>, Option<BoundShift>) {
         (
             moved(self.min.as_ref(), to.min.as_ref(), Ordering::Greater),
             moved(self.max.as_ref(), to.max.as_ref(), Ordering::Less),
@@ -177,17 +177,21 @@ fn smallest_step(scale: i64) -> BigDecimal {
 }
 
 /// `tighter` is the ordering of a tighter bound relative to a looser one.
-fn moved(old: Option<&Bound>, new: Option<&Bound>, tighter: Ordering) -> Option<Move> {
+fn moved(
+    old: Option<&RangeBound>,
+    new: Option<&RangeBound>,
+    tighter: Ordering,
+) -> Option<BoundShift> {
     match (old, new) {
         (None, None) => None,
-        (None, Some(_)) => Some(Move::Tighter),
-        (Some(_), None) => Some(Move::Looser),
+        (None, Some(_)) => Some(BoundShift::Tighter),
+        (Some(_), None) => Some(BoundShift::Looser),
         (Some(old), Some(new)) => match new.value.cmp(&old.value) {
             Ordering::Equal if new.exclusive == old.exclusive => None,
-            Ordering::Equal if new.exclusive => Some(Move::Tighter),
-            Ordering::Equal => Some(Move::Looser),
-            order if order == tighter => Some(Move::Tighter),
-            _ => Some(Move::Looser),
+            Ordering::Equal if new.exclusive => Some(BoundShift::Tighter),
+            Ordering::Equal => Some(BoundShift::Looser),
+            order if order == tighter => Some(BoundShift::Tighter),
+            _ => Some(BoundShift::Looser),
         },
     }
 }
@@ -287,10 +291,14 @@ mod tests {
         }
     }
 
-    fn moves(ty: &DataType, old: &ValueRange, new: &ValueRange) -> (Option<Move>, Option<Move>) {
-        Bounds::parse(Some(old), ty)
+    fn moves(
+        ty: &DataType,
+        old: &ValueRange,
+        new: &ValueRange,
+    ) -> (Option<BoundShift>, Option<BoundShift>) {
+        RangeLimits::parse(Some(old), ty)
             .unwrap()
-            .moved(&Bounds::parse(Some(new), ty).unwrap())
+            .moved(&RangeLimits::parse(Some(new), ty).unwrap())
     }
 
     #[test]
@@ -314,7 +322,7 @@ mod tests {
             &range("9007199254740992", "", false),
             &range("9007199254740993", "", false),
         );
-        assert_eq!(moved, (Some(Move::Tighter), None));
+        assert_eq!(moved, (Some(BoundShift::Tighter), None));
         assert_eq!(compare_numbers("-2", "-10"), Some(Ordering::Greater));
         assert_eq!(compare_numbers("0.1", "0.09"), Some(Ordering::Greater));
         for invalid in ["x", "1_000", "1e999999999"] {
@@ -358,7 +366,7 @@ mod tests {
                 &range("0", "", true),
                 &range("0", "", false)
             ),
-            (Some(Move::Looser), None)
+            (Some(BoundShift::Looser), None)
         );
         assert_eq!(
             moves(
@@ -366,7 +374,7 @@ mod tests {
                 &range("0", "9", false),
                 &range("5", "20", false)
             ),
-            (Some(Move::Tighter), Some(Move::Looser))
+            (Some(BoundShift::Tighter), Some(BoundShift::Looser))
         );
     }
 
@@ -385,8 +393,8 @@ mod tests {
         assert!(!same("2024-01-01T00:00:00Z", "2024-01-01T00:00:00.000001Z"));
         let days = range("2024-01-01", "2024-12-31", false);
         assert_eq!(
-            Bounds::parse(Some(&days), &DataType::Date),
-            Bounds::parse(Some(&days), &ty)
+            RangeLimits::parse(Some(&days), &DataType::Date),
+            RangeLimits::parse(Some(&days), &ty)
         );
         // Midnight in Paris is not midnight in UTC.
         let paris = DataType::Timestamp {
@@ -394,7 +402,7 @@ mod tests {
             zone: Some("Europe/Paris".to_owned()),
         };
         let [instant, local] = ["2024-01-01T00:00:00Z", "2024-01-01"]
-            .map(|min| Bounds::parse(Some(&range(min, "", false)), &paris).unwrap());
+            .map(|min| RangeLimits::parse(Some(&range(min, "", false)), &paris).unwrap());
         assert!(
             !instant.is_comparable(&local)
                 && instant.is_comparable(&instant)
@@ -405,10 +413,10 @@ mod tests {
     #[test]
     fn bounds_that_the_type_implies_are_ignored() {
         let implied = |ty: &DataType, min: &str, max: &str| {
-            Bounds::parse(Some(&range(min, max, false)), ty)
+            RangeLimits::parse(Some(&range(min, max, false)), ty)
                 .unwrap()
                 .within(ty)
-                == Bounds::default()
+                == RangeLimits::default()
         };
         assert!(implied(&DataType::UInt8, "0", "255") && implied(&DataType::Int8, "-200", "127"));
         assert!(!implied(&DataType::UInt8, "1", "") && !implied(&DataType::Float32, "0", ""));

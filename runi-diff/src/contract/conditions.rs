@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The canonical forms of a condition, with the types of the old and of the new version.
-type Forms = [Option<Canonical>; 2];
+type CanonicalForms = [Option<Canonical>; 2];
 
 /// The conditions of two versions of a contract. Canonical forms are computed on demand and cached.
-pub(super) struct Conditions<'a> {
+pub(super) struct ConditionCache<'a> {
     /// The old and the new version.
     contracts: [&'a Contract; 2],
     /// Renamed columns, from old to new names.
@@ -25,10 +25,10 @@ pub(super) struct Conditions<'a> {
     make_engine: MakeEngine<'a>,
     engine: OnceCell<Arc<dyn SqlEngine>>,
     /// Cached forms of the old and of the new rules, in their order.
-    forms: [Vec<OnceCell<Forms>>; 2],
+    forms: [Vec<OnceCell<CanonicalForms>>; 2],
 }
 
-impl<'a> Conditions<'a> {
+impl<'a> ConditionCache<'a> {
     pub(super) fn new(
         old: &'a Contract,
         new: &'a Contract,
@@ -142,7 +142,7 @@ impl<'a> Conditions<'a> {
             .map_or("", |rule| rule.sql.as_str())
     }
 
-    fn forms(&self, side: usize, rule: usize) -> Option<&Forms> {
+    fn forms(&self, side: usize, rule: usize) -> Option<&CanonicalForms> {
         let cell = self.forms.get(side)?.get(rule)?;
         Some(cell.get_or_init(|| {
             // The text of a rule uses the names of its own version. Canonical forms use the new names.

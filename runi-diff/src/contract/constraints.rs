@@ -1,9 +1,9 @@
 //! Compares the constraints of a field (required, range, length, pattern, format), its default and its unit.
 
-use super::Comparison;
-use super::bounds::{Bounds, Move, compare_numbers};
+use super::ContractComparison;
+use super::bounds::{BoundShift, RangeLimits, compare_numbers};
 use super::keys::primary_key;
-use super::pattern::{self, Difference};
+use super::pattern::{self, PatternDifference};
 use crate::text::code_or_unset;
 use runi_model::compatibility::Verdict::{Compatible, Review};
 use runi_model::compatibility::rules;
@@ -17,7 +17,7 @@ pub(super) fn allows_unlisted_values(field: &Field, contract: &Contract) -> bool
     field.rules.enumeration.unwrap_or(contract.on_fail) == OnFail::Warn
 }
 
-pub(super) fn compare(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+pub(super) fn compare(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     required(cx, old, new);
     ranges(cx, old, new);
     pattern(cx, old, new);
@@ -36,7 +36,7 @@ fn violations(field: &str, rule: &str) -> Question {
     }
 }
 
-fn required(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let name = &new.name;
     // Key columns are required even without `@required`.
     let in_key = |contract: &Contract, name: &String| {
@@ -102,9 +102,9 @@ fn required(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     }
 }
 
-fn ranges(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn ranges(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let bounds = |field: &Field| {
-        let bounds = Bounds::parse(field.rules.range.as_ref(), &field.ty);
+        let bounds = RangeLimits::parse(field.rules.range.as_ref(), &field.ty);
         // If the type changed, the change of the type already covers the bounds that it implies.
         if old.ty == new.ty {
             bounds.map(|bounds| bounds.within(&field.ty))
@@ -131,7 +131,7 @@ fn ranges(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
             old,
             new,
             "length",
-            lengths.map(|length| Bounds::parse_length(length.as_ref())),
+            lengths.map(|length| RangeLimits::parse_length(length.as_ref())),
             lengths,
         );
     }
@@ -153,11 +153,11 @@ fn has_length(value: &str, range: Option<&ValueRange>) -> bool {
         ..ValueRange::default()
     };
     match (
-        Bounds::parse_length(Some(&exact)),
-        Bounds::parse_length(range),
+        RangeLimits::parse_length(Some(&exact)),
+        RangeLimits::parse_length(range),
     ) {
         (Some(value), Some(range)) => {
-            ![value.moved(&range).0, value.moved(&range).1].contains(&Some(Move::Tighter))
+            ![value.moved(&range).0, value.moved(&range).1].contains(&Some(BoundShift::Tighter))
         }
         _ => false,
     }
@@ -165,11 +165,11 @@ fn has_length(value: &str, range: Option<&ValueRange>) -> bool {
 
 /// Compares each bound separately, so a shifted range is reported as both tighter and looser.
 fn range(
-    cx: &mut Comparison<'_>,
+    cx: &mut ContractComparison<'_>,
     old: &Field,
     new: &Field,
     tag: &str,
-    bounds: [Option<Bounds>; 2],
+    bounds: [Option<RangeLimits>; 2],
     ranges: [&Option<ValueRange>; 2],
 ) {
     let [before, after] = ranges.map(|range| {
@@ -196,14 +196,14 @@ fn range(
         return;
     };
     let (low, high) = old_bounds.moved(&new_bounds);
-    let has = |direction: Move| low == Some(direction) || high == Some(direction);
+    let has = |direction: BoundShift| low == Some(direction) || high == Some(direction);
     let [old_policy, policy] = ranges.map(|range| range.as_ref().and_then(|range| range.on_fail));
-    if has(Move::Tighter) {
+    if has(BoundShift::Tighter) {
         cx.report_tag(&rules::C001, old, new, tag, message.clone())
             .question(violations(&new.name, tag))
             .policy(policy);
     }
-    if has(Move::Looser) {
+    if has(BoundShift::Looser) {
         cx.report_tag(&rules::C002, old, new, tag, message)
             .old_policy(old_policy);
     }
@@ -221,7 +221,7 @@ fn inequality(range: &ValueRange) -> String {
 }
 
 /// Compares patterns by the strings that they match, if that can be decided. A field without a pattern matches every string.
-fn pattern(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let [before, after] = [old, new].map(|field| {
         field
             .rules
@@ -263,7 +263,7 @@ fn pattern(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
         after.unwrap_or(pattern::ANYTHING),
     );
     match (difference, before, after) {
-        (Some(Difference { only_old, only_new }), ..) => {
+        (Some(PatternDifference { only_old, only_new }), ..) => {
             if let Some(text) = only_old {
                 let message = if before.is_some() {
                     format!("{message}; {} no longer matches", example(&text))
@@ -310,7 +310,7 @@ fn example(text: &str) -> String {
     }
 }
 
-fn format(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn format(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let [before, after] =
         [old, new].map(|field| field.rules.format.as_ref().map(|(format, _)| format));
     let message = format!(
@@ -343,7 +343,7 @@ fn format(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     }
 }
 
-fn default(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn default(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let (before, after) = (&old.default, &new.default);
     let rule = match (before, after) {
         (None, Some(_)) => &rules::D001,
@@ -376,7 +376,7 @@ fn is_same_value(a: &str, b: &str, ty: &DataType) -> bool {
         || (nested && json(a).is_some_and(|a| Some(a) == json(b)))
 }
 
-fn unit(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn unit(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     if old.unit == new.unit {
         return;
     }

@@ -1,7 +1,7 @@
 //! Finds added, removed, renamed and reordered fields, and compares the others one by one.
 
 use super::tags::is_sooner;
-use super::{Comparison, constraints, governance, policies, types};
+use super::{ContractComparison, constraints, governance, policies, types};
 use crate::text::{listed, shortened};
 use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
@@ -9,7 +9,7 @@ use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::scalar::Date;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn compare<'a>(cx: &mut Comparison<'a>) {
+pub(super) fn compare<'a>(cx: &mut ContractComparison<'a>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let by_name = |contract: &'a Contract| {
         contract
@@ -61,7 +61,7 @@ pub(super) fn compare<'a>(cx: &mut Comparison<'a>) {
     }
 }
 
-fn compare_field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn compare_field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let key = format!("field/{}", new.name);
     let location = types::TypeLocation {
         part: &new.name,
@@ -108,7 +108,7 @@ fn describe(field: &Field) -> String {
     format!("{required} `{}`", field.ty)
 }
 
-fn removed(cx: &mut Comparison<'_>, field: &Field) {
+fn removed(cx: &mut ContractComparison<'_>, field: &Field) {
     let rule = if field.is_required() && field.default.is_none() {
         &rules::F004
     } else {
@@ -136,7 +136,7 @@ fn removed(cx: &mut Comparison<'_>, field: &Field) {
     .verdicts(consumer, if stops { Breaking } else { Compatible });
 }
 
-fn added(cx: &mut Comparison<'_>, field: &Field) {
+fn added(cx: &mut ContractComparison<'_>, field: &Field) {
     let key = format!("field/{}", field.name);
     let old = cx.old.contract;
     if old.reserved.contains(&field.name) {
@@ -195,7 +195,7 @@ fn added(cx: &mut Comparison<'_>, field: &Field) {
     }
 }
 
-fn renamed(cx: &mut Comparison<'_>, from: &str, to: &str) {
+fn renamed(cx: &mut ContractComparison<'_>, from: &str, to: &str) {
     let until = cx
         .new
         .contract
@@ -218,7 +218,7 @@ fn renamed(cx: &mut Comparison<'_>, from: &str, to: &str) {
 
 /// Finds undeclared renames: a removed field and an added one in its place that differ only in their names. Each pair is one change,
 /// with the verdicts of both.
-fn replaced(cx: &mut Comparison<'_>, removed: &mut Vec<&Field>, added: &mut Vec<&Field>) {
+fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &mut Vec<&Field>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let (old_places, new_places) = places(old, new);
     // Aliases and reserved names are not free for another field.
@@ -342,7 +342,7 @@ pub(super) fn reordered(old: &[String], new: &[String]) -> Option<String> {
 
 /// Compares `@deprecated` of a field, or of the contract if `part` is empty.
 pub(super) fn deprecation(
-    cx: &mut Comparison<'_>,
+    cx: &mut ContractComparison<'_>,
     part: &str,
     key: &str,
     old: Option<Option<Date>>,

@@ -1,6 +1,6 @@
 //! Compares personal data, masks and access of fields, and classification and compliance of the contract.
 
-use super::Comparison;
+use super::ContractComparison;
 use super::bounds::compare_numbers;
 use crate::text::{code_or_unset, listed};
 use runi_model::compatibility::Verdict::{Compatible, Review};
@@ -13,7 +13,7 @@ fn level(classification: Option<Classification>) -> String {
     code_or_unset(classification.map(Classification::as_str))
 }
 
-pub(super) fn field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     personal_data(cx, old, new);
     let (before, after) = (
         old.sensitivity.classification,
@@ -38,7 +38,7 @@ pub(super) fn field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     mask(cx, old, new);
 }
 
-fn personal_data(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn personal_data(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let name = &new.name;
     match (&old.sensitivity.pii, &new.sensitivity.pii) {
         (None, Some(category)) => {
@@ -71,7 +71,7 @@ fn personal_data(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
 }
 
 /// Roles are compared as a set. An empty list gives everybody access.
-fn access(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn access(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let (before, after) = (&old.sensitivity.access, &new.sensitivity.access);
     let readers = |roles: &[String]| {
         if roles.is_empty() {
@@ -98,7 +98,7 @@ fn access(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
     }
 }
 
-fn mask(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+fn mask(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let name = &new.name;
     match (&old.sensitivity.mask, &new.sensitivity.mask) {
         (None, Some(mask)) => {
@@ -180,7 +180,7 @@ pub(crate) fn compare_masks(a: &Mask, b: &Mask) -> Option<Ordering> {
     }
 }
 
-pub(super) fn contract(cx: &mut Comparison<'_>) {
+pub(super) fn contract(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let (before, after) = (old.classification, new.classification);
     if before != after {

@@ -1,6 +1,6 @@
 //! Compares keys, unique constraints and references, as sets of columns under their new names.
 
-use super::Comparison;
+use super::ContractComparison;
 use super::policies::{self, PolicyOwner};
 use crate::text::tag_key;
 use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
@@ -9,9 +9,9 @@ use runi_model::contract::{Contract, Duplicates, Key, Reference};
 use runi_model::probe::{Question, RuleName};
 use std::collections::{BTreeMap, BTreeSet};
 
-type Columns = BTreeSet<String>;
+type KeyColumnSet = BTreeSet<String>;
 
-pub(super) fn compare(cx: &mut Comparison<'_>) {
+pub(super) fn compare(cx: &mut ContractComparison<'_>) {
     primary(cx);
     unique(cx);
     references(cx);
@@ -25,7 +25,7 @@ pub(super) fn primary_key(contract: &Contract) -> Option<&Key> {
     contract.keys.iter().find(|key| key.primary)
 }
 
-fn primary(cx: &mut Comparison<'_>) {
+fn primary(cx: &mut ContractComparison<'_>) {
     let (old, new) = match (primary_key(cx.old.contract), primary_key(cx.new.contract)) {
         (None, None) => return,
         (None, Some(new)) => {
@@ -99,7 +99,7 @@ fn primary(cx: &mut Comparison<'_>) {
     policies::compare(cx, old.on_fail, new.on_fail, owner);
 }
 
-fn duplicates(cx: &mut Comparison<'_>, old: &Key, new: &Key, tag: &str, what: &str) {
+fn duplicates(cx: &mut ContractComparison<'_>, old: &Key, new: &Key, tag: &str, what: &str) {
     let word = |key: &Key| match &key.order {
         Some(order) => format!("{}, order={order}", key.duplicates.as_str()),
         None => key.duplicates.as_str().to_owned(),
@@ -121,15 +121,16 @@ fn duplicates(cx: &mut Comparison<'_>, old: &Key, new: &Key, tag: &str, what: &s
 /// The unique sets of columns in one version, under their new names.
 struct UniqueSets<'c> {
     contract: &'c Contract,
-    primary: Option<(Columns, &'c Key)>,
+    primary: Option<(KeyColumnSet, &'c Key)>,
     /// All others, each with the key of its tag. `@unique` on a field is a set of one column.
-    others: BTreeMap<Columns, (&'c Key, String)>,
+    others: BTreeMap<KeyColumnSet, (&'c Key, String)>,
 }
 
 impl<'c> UniqueSets<'c> {
     fn new(contract: &'c Contract, new_name: impl Fn(&str) -> String) -> Self {
-        let set =
-            |key: &Key| -> Columns { key.columns.iter().map(|column| new_name(column)).collect() };
+        let set = |key: &Key| -> KeyColumnSet {
+            key.columns.iter().map(|column| new_name(column)).collect()
+        };
         let mut others = BTreeMap::new();
         for field in &contract.fields {
             if let Some(key) = &field.rules.unique {
@@ -153,7 +154,7 @@ impl<'c> UniqueSets<'c> {
 
     /// Whether these rules already reject every row that another one rejects. Every superset of a unique set is unique, but the rules must
     /// also have the same effect on duplicates.
-    fn implies(&self, columns: &Columns, (key, contract): (&Key, &Contract)) -> bool {
+    fn implies(&self, columns: &KeyColumnSet, (key, contract): (&Key, &Contract)) -> bool {
         let policy = |key: &Key, contract: &Contract| key.on_fail.unwrap_or(contract.on_fail);
         let others = self.others.iter().map(|(set, (key, _))| (set, *key));
         others
@@ -168,11 +169,11 @@ impl<'c> UniqueSets<'c> {
     }
 }
 
-fn unique(cx: &mut Comparison<'_>) {
+fn unique(cx: &mut ContractComparison<'_>) {
     let old = UniqueSets::new(cx.old.contract, |column| cx.new_name(column).to_owned());
     let new = UniqueSets::new(cx.new.contract, str::to_owned);
     // The part is the column, if there is just one.
-    let part = |columns: &Columns| {
+    let part = |columns: &KeyColumnSet| {
         columns
             .first()
             .filter(|_| columns.len() == 1)
@@ -230,7 +231,7 @@ fn unique(cx: &mut Comparison<'_>) {
     }
 }
 
-fn references(cx: &mut Comparison<'_>) {
+fn references(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let target = |reference: &Reference| format!("`{}.{}`", reference.contract, reference.target);
     let tag = |index: usize| tag_key("@references", index);
@@ -238,7 +239,7 @@ fn references(cx: &mut Comparison<'_>) {
         field: reference.column.clone(),
         rule: "references".to_owned(),
     };
-    let is_same = |old: &Reference, new: &Reference, cx: &Comparison<'_>| {
+    let is_same = |old: &Reference, new: &Reference, cx: &ContractComparison<'_>| {
         cx.new_name(&old.column) == new.column
             && (&old.contract, &old.target) == (&new.contract, &new.target)
     };

@@ -22,8 +22,8 @@ pub(super) use governance::compare_masks;
 pub(super) use tags::{compare_modes, describe_accept};
 pub(super) use type_text::find_nested_field;
 
-use super::change::{Change, FileSpan, Item};
-use runi_lang::ast::Spans;
+use super::change::{ChangedItem, FileSpan, ItemChange};
+use runi_lang::ast::ItemSpans;
 use runi_model::compatibility::rules;
 use runi_model::compatibility::{Rule, Verdict};
 use runi_model::contract::{Contract, Field, OnFail};
@@ -42,12 +42,12 @@ pub struct LocatedContract<'a> {
     /// Relative to the workspace, with `/`. Empty if the contract is not in a file.
     pub path: &'a str,
     /// Without spans, changes have no locations.
-    pub spans: Option<&'a Spans>,
+    pub spans: Option<&'a ItemSpans>,
 }
 
 impl<'a> LocatedContract<'a> {
     #[must_use]
-    pub fn new(contract: &'a Contract, path: &'a str, spans: &'a Spans) -> Self {
+    pub fn new(contract: &'a Contract, path: &'a str, spans: &'a ItemSpans) -> Self {
         Self {
             contract,
             path,
@@ -83,7 +83,7 @@ impl<'a> LocatedContract<'a> {
 
 /// As [`compare_located`], but the changes have no locations.
 #[must_use]
-pub fn compare(old: &Contract, new: &Contract, make_engine: MakeEngine<'_>) -> Vec<Change> {
+pub fn compare(old: &Contract, new: &Contract, make_engine: MakeEngine<'_>) -> Vec<ItemChange> {
     compare_located(
         &LocatedContract::without_locations(old),
         &LocatedContract::without_locations(new),
@@ -97,8 +97,8 @@ pub fn compare_located(
     old: &LocatedContract<'_>,
     new: &LocatedContract<'_>,
     make_engine: MakeEngine<'_>,
-) -> Vec<Change> {
-    let mut cx = Comparison::new(*old, *new, make_engine);
+) -> Vec<ItemChange> {
+    let mut cx = ContractComparison::new(*old, *new, make_engine);
     tags::compare(&mut cx);
     fields::compare(&mut cx);
     keys::compare(&mut cx);
@@ -108,9 +108,9 @@ pub fn compare_located(
 
 /// The change for a contract that only the new version has.
 #[must_use]
-pub fn added(new: &LocatedContract<'_>) -> Change {
-    let item = Item::contract(&new.contract.name);
-    let mut change = Change::new(
+pub fn added(new: &LocatedContract<'_>) -> ItemChange {
+    let item = ChangedItem::contract(&new.contract.name);
+    let mut change = ItemChange::new(
         &rules::X004,
         &item,
         "",
@@ -122,9 +122,9 @@ pub fn added(new: &LocatedContract<'_>) -> Change {
 
 /// The change for a contract that only the old version has.
 #[must_use]
-pub fn removed(old: &LocatedContract<'_>) -> Change {
-    let item = Item::contract(&old.contract.name);
-    let mut change = Change::new(
+pub fn removed(old: &LocatedContract<'_>) -> ItemChange {
+    let item = ChangedItem::contract(&old.contract.name);
+    let mut change = ItemChange::new(
         &rules::X001,
         &item,
         "",
@@ -134,24 +134,24 @@ pub fn removed(old: &LocatedContract<'_>) -> Change {
     change
 }
 
-struct Comparison<'a> {
+struct ContractComparison<'a> {
     old: LocatedContract<'a>,
     new: LocatedContract<'a>,
     make_engine: MakeEngine<'a>,
-    item: Item,
+    item: ChangedItem,
     /// Declared renames of fields, from old to new names.
     renamed: BTreeMap<String, String>,
-    changes: Vec<Change>,
+    changes: Vec<ItemChange>,
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> ContractComparison<'a> {
     fn new(
         old: LocatedContract<'a>,
         new: LocatedContract<'a>,
         make_engine: MakeEngine<'a>,
     ) -> Self {
         let (item, renamed) = (
-            Item::contract(&new.contract.name),
+            ChangedItem::contract(&new.contract.name),
             declared_renames(old.contract, new.contract),
         );
         Self {
@@ -172,7 +172,7 @@ impl<'a> Comparison<'a> {
         message: impl Into<String>,
     ) -> ChangeBuilder<'_, 'a> {
         self.changes
-            .push(Change::new(rule, &self.item, part, message));
+            .push(ItemChange::new(rule, &self.item, part, message));
         ChangeBuilder { cx: self }
     }
 
@@ -218,11 +218,11 @@ impl<'a> Comparison<'a> {
 
 /// Sets optional parts of the change that was just added.
 struct ChangeBuilder<'c, 'a> {
-    cx: &'c mut Comparison<'a>,
+    cx: &'c mut ContractComparison<'a>,
 }
 
 impl ChangeBuilder<'_, '_> {
-    fn with(self, set: impl FnOnce(&mut Change)) -> Self {
+    fn with(self, set: impl FnOnce(&mut ItemChange)) -> Self {
         if let Some(change) = self.cx.changes.last_mut() {
             set(change);
         }

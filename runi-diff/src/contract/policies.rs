@@ -1,6 +1,6 @@
 //! Compares what happens to rows that violate a rule (`on_fail`), and `@drift`.
 
-use super::Comparison;
+use super::ContractComparison;
 use runi_model::compatibility::Verdict::{Compatible, Review};
 use runi_model::compatibility::rules;
 use runi_model::contract::{Field, OnFail};
@@ -23,7 +23,7 @@ pub(super) struct PolicyOwner<'p> {
 
 /// Compares the policies of a rule that both versions have.
 pub(super) fn compare(
-    cx: &mut Comparison<'_>,
+    cx: &mut ContractComparison<'_>,
     old: Option<OnFail>,
     new: Option<OnFail>,
     owner: PolicyOwner<'_>,
@@ -39,7 +39,7 @@ pub(super) fn compare(
     on_fail(cx, old, new, owner);
 }
 
-fn on_fail(cx: &mut Comparison<'_>, old: OnFail, new: OnFail, owner: PolicyOwner<'_>) {
+fn on_fail(cx: &mut ContractComparison<'_>, old: OnFail, new: OnFail, owner: PolicyOwner<'_>) {
     let PolicyOwner {
         part,
         what,
@@ -69,7 +69,7 @@ fn on_fail(cx: &mut Comparison<'_>, old: OnFail, new: OnFail, owner: PolicyOwner
     }
 }
 
-pub(super) fn field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
+pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     // The outer option is `None` if the version lacks the rule, and the inner one if the rule uses the contract's policy. A string has no
     // values that an enum could reject.
     let policies = |field: &Field| -> [Option<Option<OnFail>>; 8] {
@@ -119,7 +119,7 @@ pub(super) fn field(cx: &mut Comparison<'_>, old: &Field, new: &Field) {
 }
 
 /// The contract's own policies: `@on_fail` and `@drift`.
-pub(super) fn contract(cx: &mut Comparison<'_>) {
+pub(super) fn contract(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let owner = PolicyOwner {
         part: "",

@@ -1,7 +1,7 @@
 //! Compares row rules. They are matched by title first, then by condition.
 
-use super::Comparison;
-use super::conditions::Conditions;
+use super::ContractComparison;
+use super::conditions::ConditionCache;
 use super::policies::{self, PolicyOwner};
 use runi_model::compatibility;
 use runi_model::compatibility::Verdict::Compatible;
@@ -11,13 +11,13 @@ use runi_model::probe::{Question, RuleName};
 use runi_model::sql::Relation;
 
 /// A row rule and its index in the contract.
-type Indexed<'r> = (usize, &'r Rule);
+type IndexedRule<'r> = (usize, &'r Rule);
 
-pub(super) fn compare(cx: &mut Comparison<'_>) {
+pub(super) fn compare(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    let conditions = Conditions::new(old, new, &cx.renamed, cx.make_engine);
-    let mut added: Vec<Indexed<'_>> = new.rules.iter().enumerate().collect();
-    let mut unmatched: Vec<Indexed<'_>> = Vec::new();
+    let conditions = ConditionCache::new(old, new, &cx.renamed, cx.make_engine);
+    let mut added: Vec<IndexedRule<'_>> = new.rules.iter().enumerate().collect();
+    let mut unmatched: Vec<IndexedRule<'_>> = Vec::new();
     for (index, rule) in old.rules.iter().enumerate() {
         match added
             .iter()
@@ -99,10 +99,10 @@ fn violations(rule: &Rule) -> Question {
 }
 
 fn compare_rule(
-    cx: &mut Comparison<'_>,
-    conditions: &Conditions<'_>,
-    (old_index, old): Indexed<'_>,
-    (new_index, new): Indexed<'_>,
+    cx: &mut ContractComparison<'_>,
+    conditions: &ConditionCache<'_>,
+    (old_index, old): IndexedRule<'_>,
+    (new_index, new): IndexedRule<'_>,
 ) {
     let relation = conditions.relate(old_index, new_index);
     let how = match relation {

@@ -1,8 +1,8 @@
 //! Compares the tags of the contract itself: description, version, owner, service levels and compatibility.
 
 use super::fields::{deprecation, description_change};
-use super::{Comparison, governance, policies};
-use crate::change::{Change, Item};
+use super::{ContractComparison, governance, policies};
+use crate::change::{ChangedItem, ItemChange};
 use crate::text::tag_key;
 use runi_model::compatibility::Verdict::{Breaking, Compatible, Review};
 use runi_model::compatibility::rules;
@@ -11,7 +11,7 @@ use runi_model::contract::{
 };
 use runi_model::scalar::{Date, Duration};
 
-pub(super) fn compare(cx: &mut Comparison<'_>) {
+pub(super) fn compare(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     if old.doc != new.doc {
         cx.report(
@@ -36,7 +36,7 @@ pub(super) fn compare(cx: &mut Comparison<'_>) {
 }
 
 /// Reports a version that was removed or decreased.
-fn version(cx: &mut Comparison<'_>) {
+fn version(cx: &mut ContractComparison<'_>) {
     let message = match (cx.old.contract.version, cx.new.contract.version) {
         (Some(old), None) => format!("the version is now unset, was {old}"),
         (Some(old), Some(new)) if new < old => format!("the version is now {new}, was {old}"),
@@ -45,7 +45,7 @@ fn version(cx: &mut Comparison<'_>) {
     cx.report(&rules::X005, "", message).at_tag("@version");
 }
 
-fn owner(cx: &mut Comparison<'_>) {
+fn owner(cx: &mut ContractComparison<'_>) {
     let (old, new) = (&cx.old.contract.owner, &cx.new.contract.owner);
     if old == new {
         return;
@@ -65,7 +65,7 @@ fn owner(cx: &mut Comparison<'_>) {
     cx.report(&rules::O001, "", message).at_tag("@owner");
 }
 
-fn compatibility(cx: &mut Comparison<'_>) {
+fn compatibility(cx: &mut ContractComparison<'_>) {
     let Some(change) = compare_modes(
         &cx.old.contract.compatibility,
         &cx.new.contract.compatibility,
@@ -82,8 +82,8 @@ fn compatibility(cx: &mut Comparison<'_>) {
 pub(crate) fn compare_modes(
     old: &Compatibility,
     new: &Compatibility,
-    item: &Item,
-) -> Option<Change> {
+    item: &ChangedItem,
+) -> Option<ItemChange> {
     if old == new {
         return None;
     }
@@ -124,14 +124,14 @@ pub(crate) fn compare_modes(
         written(new),
         written(old)
     );
-    Some(Change {
+    Some(ItemChange {
         consumer,
         producer,
-        ..Change::new(rule, item, "", message)
+        ..ItemChange::new(rule, item, "", message)
     })
 }
 
-fn freshness(cx: &mut Comparison<'_>) {
+fn freshness(cx: &mut ContractComparison<'_>) {
     let (old, new) = (&cx.old.contract.freshness, &cx.new.contract.freshness);
     let (consumer, producer) = match (old, new) {
         (None, None) => return,
@@ -154,7 +154,7 @@ fn freshness(cx: &mut Comparison<'_>) {
         .verdicts(consumer, producer);
 }
 
-fn retention(cx: &mut Comparison<'_>) {
+fn retention(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract.retention, cx.new.contract.retention);
     if old == new {
         return;
@@ -176,7 +176,7 @@ fn retention(cx: &mut Comparison<'_>) {
 }
 
 /// Reports names that are no longer reserved. `F005` covers those that a field now uses.
-fn reserved(cx: &mut Comparison<'_>) {
+fn reserved(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     for name in old
         .reserved
@@ -193,7 +193,7 @@ fn reserved(cx: &mut Comparison<'_>) {
 }
 
 /// Reports aliases that were removed or that expire earlier.
-fn aliases(cx: &mut Comparison<'_>) {
+fn aliases(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let written = |until: Option<Date>| {
         until.map_or_else(
@@ -237,7 +237,7 @@ fn aliases(cx: &mut Comparison<'_>) {
 }
 
 /// Reports existing fields that sources may now also provide under another name, or for longer.
-fn new_aliases(cx: &mut Comparison<'_>) {
+fn new_aliases(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     for (index, alias) in new.renamed.iter().enumerate() {
         let (from, to) = (&alias.from, &alias.to);
@@ -298,7 +298,7 @@ pub(crate) fn describe_accept(accept: &Accept) -> String {
     )
 }
 
-fn accepts(cx: &mut Comparison<'_>) {
+fn accepts(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let part = |accept: &Accept| accept.on.clone().unwrap_or_default();
     for (index, accept) in new

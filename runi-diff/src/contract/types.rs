@@ -1,6 +1,6 @@
 //! Compares types, including nested ones.
 
-use super::{ChangeBuilder, Comparison, fields};
+use super::{ChangeBuilder, ContractComparison, fields};
 use crate::text::listed;
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::Verdict::{Breaking, Compatible, Review, Widening};
@@ -55,7 +55,7 @@ impl<'p> TypeLocation<'p> {
 }
 
 fn report<'c, 'a>(
-    cx: &'c mut Comparison<'a>,
+    cx: &'c mut ContractComparison<'a>,
     location: &TypeLocation<'_>,
     rule: &'static Rule,
     message: impl Into<String>,
@@ -68,7 +68,7 @@ fn report<'c, 'a>(
 }
 
 pub(super) fn compare(
-    cx: &mut Comparison<'_>,
+    cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,
     old: &DataType,
     new: &DataType,
@@ -182,7 +182,7 @@ pub(super) fn compare(
 /// Reports a type that cannot hold all values of the old one. If the old type cannot hold all values of the new one either, the change
 /// breaks both consumers and producers.
 fn narrowed(
-    cx: &mut Comparison<'_>,
+    cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,
     new: &DataType,
     message: String,
@@ -195,7 +195,7 @@ fn narrowed(
 }
 
 fn numbers(
-    cx: &mut Comparison<'_>,
+    cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,
     old: &DataType,
     new: &DataType,
@@ -245,7 +245,7 @@ fn numbers(
 /// Compares the fields of a struct by name. They are always optional: sources may lack some or have others, regardless of `@drift`. So a
 /// source may already have a new field, with values that do not fit.
 fn structs(
-    cx: &mut Comparison<'_>,
+    cx: &mut ContractComparison<'_>,
     location: &TypeLocation<'_>,
     old: &[(String, DataType)],
     new: &[(String, DataType)],
@@ -296,7 +296,12 @@ fn structs(
     }
 }
 
-fn enums(cx: &mut Comparison<'_>, location: &TypeLocation<'_>, old: &[String], new: &[String]) {
+fn enums(
+    cx: &mut ContractComparison<'_>,
+    location: &TypeLocation<'_>,
+    old: &[String],
+    new: &[String],
+) {
     let removed: Vec<&String> = old.iter().filter(|value| !new.contains(value)).collect();
     let added: Vec<&String> = new.iter().filter(|value| !old.contains(value)).collect();
     let part = location.part;

@@ -1,13 +1,13 @@
 //! Compares the arguments of tags by what they do.
 
 use super::shorten;
-use runi_lang::ast::Args;
+use runi_lang::ast::TagArgs;
 use runi_lang::check::normalize_path;
 use runi_model::ir::{Compression, is_default_argument};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The named arguments of a tag.
-pub(crate) fn named_arguments(args: &Args) -> BTreeMap<String, String> {
+pub(crate) fn named_arguments(args: &TagArgs) -> BTreeMap<String, String> {
     args.items
         .iter()
         .filter_map(|arg| {
@@ -20,7 +20,7 @@ pub(crate) fn named_arguments(args: &Args) -> BTreeMap<String, String> {
 }
 
 /// The named arguments of a source or sink in one spelling, without default values and those in `ignored`.
-pub(super) fn options(args: &Args, ignored: &[&str]) -> BTreeMap<String, String> {
+pub(super) fn options(args: &TagArgs, ignored: &[&str]) -> BTreeMap<String, String> {
     let mut options = named_arguments(args);
     let path = options.get("path").cloned().unwrap_or_default();
     for (name, text) in &mut options {

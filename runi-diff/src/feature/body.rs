@@ -1,11 +1,11 @@
 //! Compares guards, actions and promises of steps, inline or reusable.
 
 use super::sql::{
-    SqlContext, Views, changed_columns, has_renamed_view, relate, relate_all, relate_queries,
+    SqlSchemas, ViewSchemas, changed_columns, has_renamed_view, relate, relate_all, relate_queries,
     schema_after,
 };
-use super::{Comparison, shorten, words};
-use runi_lang::ast::{Action, DoBlock, Spanned, Sql, StepBody};
+use super::{FeatureComparison, shorten, words};
+use runi_lang::ast::{DoBlock, Spanned, SpannedSql, StepAction, StepBody};
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::rules::{
     V001, V002, V003, V004, V005, V006, V007, V008, V009, V010, V016, V017, W006, W007, W008, W009,
@@ -22,18 +22,18 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone)]
 pub(super) struct BodyContext {
     /// The input columns.
-    pub(super) input: SqlContext,
+    pub(super) input: SqlSchemas,
     /// The views that a `select` can read, before and after.
-    pub(super) views: [Option<Views>; 2],
+    pub(super) views: [Option<ViewSchemas>; 2],
     /// The output columns of a `select`.
-    pub(super) output: SqlContext,
+    pub(super) output: SqlSchemas,
 }
 
 /// A promise or a check: its title and condition.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Condition<'a> {
+pub(super) struct TitledCondition<'a> {
     pub(super) title: Option<&'a str>,
-    pub(super) sql: &'a Sql,
+    pub(super) sql: &'a SpannedSql,
 }
 
 /// The compatibility rules for one kind of condition.
@@ -68,7 +68,7 @@ pub(super) const CHECKS: ConditionRules = ConditionRules {
 
 /// Compares two bodies of the step `part`.
 pub(super) fn compare(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     part: &str,
     old: &StepBody,
     new: &StepBody,
@@ -79,10 +79,10 @@ pub(super) fn compare(
     conditions(cx, part, &PROMISES, &promises(old), &promises(new), &end);
 }
 
-fn promises(body: &StepBody) -> Vec<Condition<'_>> {
+fn promises(body: &StepBody) -> Vec<TitledCondition<'_>> {
     let promises = body.then.iter();
     promises
-        .map(|promise| Condition {
+        .map(|promise| TitledCondition {
             title: promise.title.as_ref().map(|title| title.value.as_str()),
             sql: &promise.sql,
         })
@@ -99,11 +99,11 @@ pub(super) fn row_count_change(relation: Relation) -> &'static str {
 }
 
 fn guards(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     part: &str,
     old: &StepBody,
     new: &StepBody,
-    context: &SqlContext,
+    context: &SqlSchemas,
 ) {
     let texts = |body: &StepBody| {
         body.when
@@ -159,12 +159,12 @@ fn guards(
 
 /// Compares actions. Returns the context after the last one.
 fn actions(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     part: &str,
     old: &[DoBlock],
     new: &[DoBlock],
     context: &BodyContext,
-) -> SqlContext {
+) -> SqlSchemas {
     let engine = cx.engine;
     let bindings = &context.input.bindings;
     // The schema before each action, and after the last one.
@@ -183,7 +183,7 @@ fn actions(
         schemas(old, &context.input.before),
         schemas(new, &context.input.after),
     );
-    let context_at = |old_at: usize, new_at: usize| SqlContext {
+    let context_at = |old_at: usize, new_at: usize| SqlSchemas {
         before: old_schemas.get(old_at).cloned().flatten(),
         after: new_schemas.get(new_at).cloned().flatten(),
         bindings: bindings.clone(),
@@ -226,10 +226,10 @@ fn actions(
     let is_query = |blocks: &[DoBlock]| {
         blocks
             .iter()
-            .any(|block| matches!(block.action, Action::Query(_)))
+            .any(|block| matches!(block.action, StepAction::Query(_)))
     };
     let last = context_at(old.len(), new.len());
-    SqlContext {
+    SqlSchemas {
         before: if is_query(old) {
             context.output.before.clone()
         } else {
@@ -245,21 +245,21 @@ fn actions(
 }
 
 /// The rule for an action that was added, removed or replaced by another kind.
-fn rule_of(action: &Action) -> &'static Rule {
+fn rule_of(action: &StepAction) -> &'static Rule {
     match action {
-        Action::DropWhere(_) | Action::KeepWhere(_) => &W008,
-        Action::Query(_) => &W009,
+        StepAction::DropWhere(_) | StepAction::KeepWhere(_) => &W008,
+        StepAction::Query(_) => &W009,
         _ => &W006,
     }
 }
 
 fn action(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     part: &str,
     old: &DoBlock,
     new: &DoBlock,
-    context: &SqlContext,
-    views: &[Option<Views>; 2],
+    context: &SqlSchemas,
+    views: &[Option<ViewSchemas>; 2],
 ) {
     let same_if = |is_same: bool| {
         if is_same {
@@ -269,14 +269,14 @@ fn action(
         }
     };
     let relation = match (&old.action, &new.action) {
-        (Action::Assign(old), Action::Assign(new)) => {
+        (StepAction::Assign(old), StepAction::Assign(new)) => {
             return assignments(cx, part, old, new, context);
         }
-        (Action::DropWhere(old), Action::DropWhere(new))
-        | (Action::KeepWhere(old), Action::KeepWhere(new)) => {
+        (StepAction::DropWhere(old), StepAction::DropWhere(new))
+        | (StepAction::KeepWhere(old), StepAction::KeepWhere(new)) => {
             relate(cx.engine, &old.text, &new.text, context)
         }
-        (Action::Query(old), Action::Query(new)) => relate_queries(
+        (StepAction::Query(old), StepAction::Query(new)) => relate_queries(
             cx.engine,
             &old.text,
             &new.text,
@@ -284,14 +284,16 @@ fn action(
             &context.bindings,
             &cx.renamed,
         ),
-        (Action::Rename(old), Action::Rename(new)) => {
+        (StepAction::Rename(old), StepAction::Rename(new)) => {
             same_if(sorted(renames(old)) == sorted(renames(new)))
         }
-        (Action::DropColumns(old), Action::DropColumns(new)) => {
+        (StepAction::DropColumns(old), StepAction::DropColumns(new)) => {
             same_if(sorted(names(old)) == sorted(names(new)))
         }
-        (Action::KeepColumns(old), Action::KeepColumns(new)) => same_if(names(old) == names(new)),
-        (Action::Broken, Action::Broken) => return,
+        (StepAction::KeepColumns(old), StepAction::KeepColumns(new)) => {
+            same_if(names(old) == names(new))
+        }
+        (StepAction::Broken, StepAction::Broken) => return,
         _ => Relation::Different,
     };
     let (before, after) = (written(&old.action), written(&new.action));
@@ -304,7 +306,7 @@ fn action(
         ),
         _ if matches!(
             (&old.action, &new.action),
-            (Action::Query(_), Action::Query(_))
+            (StepAction::Query(_), StepAction::Query(_))
         ) =>
         {
             describe_query_change(&before, &after)
@@ -322,7 +324,7 @@ fn action(
         rule_of(&new.action)
     };
     let columns = match (&old.action, &new.action) {
-        (Action::Query(old), Action::Query(new)) => changed_columns(
+        (StepAction::Query(old), StepAction::Query(new)) => changed_columns(
             cx.engine,
             &old.text,
             &new.text,
@@ -381,15 +383,15 @@ fn sorted(mut list: Vec<String>) -> Vec<String> {
     list
 }
 
-type Assignment = (Spanned<String>, Sql);
+type Assignment = (Spanned<String>, SpannedSql);
 
 /// Assignments of one `@do` are simultaneous, so they are compared by target, not by order.
 fn assignments(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     part: &str,
     old: &[Assignment],
     new: &[Assignment],
-    context: &SqlContext,
+    context: &SqlSchemas,
 ) {
     let by_target = |list: &[Assignment]| -> BTreeMap<String, Assignment> {
         list.iter()
@@ -478,37 +480,37 @@ fn assignments(
 }
 
 /// An action in source syntax.
-pub(super) fn written(action: &Action) -> String {
+pub(super) fn written(action: &StepAction) -> String {
     match action {
-        Action::Assign(list) => list
+        StepAction::Assign(list) => list
             .iter()
             .map(|(name, sql)| format!("{} = {}", name.value, sql.text))
             .collect::<Vec<_>>()
             .join(", "),
-        Action::Rename(list) => format!("rename {}", renames(list).join(", ")),
-        Action::DropColumns(list) => format!("drop {}", names(list).join(", ")),
-        Action::KeepColumns(list) => format!("keep {}", names(list).join(", ")),
-        Action::DropWhere(sql) => format!("drop where {}", sql.text),
-        Action::KeepWhere(sql) => format!("keep where {}", sql.text),
-        Action::Query(sql) => sql.text.clone(),
-        Action::Broken => String::new(),
+        StepAction::Rename(list) => format!("rename {}", renames(list).join(", ")),
+        StepAction::DropColumns(list) => format!("drop {}", names(list).join(", ")),
+        StepAction::KeepColumns(list) => format!("keep {}", names(list).join(", ")),
+        StepAction::DropWhere(sql) => format!("drop where {}", sql.text),
+        StepAction::KeepWhere(sql) => format!("keep where {}", sql.text),
+        StepAction::Query(sql) => sql.text.clone(),
+        StepAction::Broken => String::new(),
     }
 }
 
 /// Compares promises or checks. They are matched by meaning, then by title, then by order.
 pub(super) fn conditions(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     part: &str,
     rules: &ConditionRules,
-    old: &[Condition<'_>],
-    new: &[Condition<'_>],
-    context: &SqlContext,
+    old: &[TitledCondition<'_>],
+    new: &[TitledCondition<'_>],
+    context: &SqlSchemas,
 ) {
     let engine = cx.engine;
-    let mut added: Vec<Condition<'_>> = new.to_vec();
-    let mut unmatched: Vec<Condition<'_>> = Vec::new();
+    let mut added: Vec<TitledCondition<'_>> = new.to_vec();
+    let mut unmatched: Vec<TitledCondition<'_>> = Vec::new();
     for condition in old {
-        let is_same = |other: &Condition<'_>| {
+        let is_same = |other: &TitledCondition<'_>| {
             relate(engine, &condition.sql.text, &other.sql.text, context) == Relation::Same
         };
         let at = added
@@ -519,7 +521,7 @@ pub(super) fn conditions(
             .map(|at| added.remove(at))
         {
             Some(renamed) if renamed.title != condition.title => {
-                let name = |condition: &Condition<'_>| {
+                let name = |condition: &TitledCondition<'_>| {
                     condition.title.map_or_else(
                         || format!("`{}`", shorten(&condition.sql.text)),
                         |title| format!("\"{title}\""),
@@ -560,7 +562,7 @@ pub(super) fn conditions(
         }
         return;
     }
-    for Condition { sql, .. } in &removed {
+    for TitledCondition { sql, .. } in &removed {
         cx.report(
             rules.removed,
             part,
@@ -569,7 +571,7 @@ pub(super) fn conditions(
             None,
         );
     }
-    for Condition { sql, .. } in &added {
+    for TitledCondition { sql, .. } in &added {
         cx.report(
             rules.added,
             part,
@@ -581,12 +583,12 @@ pub(super) fn conditions(
 }
 
 fn changed_condition(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     part: &str,
     rules: &ConditionRules,
-    old: &Condition<'_>,
-    new: &Condition<'_>,
-    context: &SqlContext,
+    old: &TitledCondition<'_>,
+    new: &TitledCondition<'_>,
+    context: &SqlSchemas,
 ) {
     let (what, before, after) = (rules.what, shorten(&old.sql.text), shorten(&new.sql.text));
     let (rule, message) = match relate(cx.engine, &old.sql.text, &new.sql.text, context) {
@@ -619,7 +621,7 @@ fn changed_condition(
 
 /// Compares `@on_fail` of a step. Each version comes with the range of the whole step, for a step without the tag.
 pub(super) fn on_fail(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     part: &str,
     (old, old_step): (Option<&Spanned<OnFail>>, TextRange),
     (new, new_step): (Option<&Spanned<OnFail>>, TextRange),

@@ -7,12 +7,12 @@
 use super::body::{self, BodyContext};
 use super::matching::{earlier_nodes, earlier_sinks, has_same_items};
 use super::new_columns::schema;
-use super::sql::{SqlContext, Views, relate};
-use super::{Comparison, column_order, new_columns, shorten};
-use crate::change::Item;
+use super::sql::{SqlSchemas, ViewSchemas, relate};
+use super::{FeatureComparison, column_order, new_columns, shorten};
+use crate::change::ChangedItem;
 use crate::impact::has_impact;
 use crate::text::{base_name, listed};
-use runi_lang::ast::{Action, DoBlock, Spanned, Sql, StepBody, TitledSql};
+use runi_lang::ast::{DoBlock, Spanned, SpannedSql, StepAction, StepBody, TitledSql};
 use runi_model::contract::Contract;
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{
@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 /// A part of a scenario that runs differently.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Difference {
+pub(crate) struct PipelineDifference {
     /// The source, step or sink. Empty for the scenario as a whole.
     pub(crate) part: String,
     /// The reusable step that the part uses.
@@ -43,9 +43,9 @@ pub(crate) fn differences(
     old: &Pipeline,
     new: &Pipeline,
     engine: &dyn SqlEngine,
-) -> Vec<Difference> {
+) -> Vec<PipelineDifference> {
     let (old, _) = with_new_plugins(old, new);
-    let pipelines = Pipelines::new(&old, new, engine);
+    let pipelines = PipelinePair::new(&old, new, engine);
     let mut found = pipelines.nodes();
     found.extend(pipelines.sinks());
     found.extend(pipelines.whole());
@@ -75,7 +75,7 @@ pub(crate) fn with_new_plugins(old: &Pipeline, new: &Pipeline) -> (Pipeline, BTr
 }
 
 /// Two versions of a pipeline, with their common nodes.
-struct Pipelines<'a> {
+struct PipelinePair<'a> {
     engine: &'a dyn SqlEngine,
     old: &'a Pipeline,
     new: &'a Pipeline,
@@ -85,7 +85,7 @@ struct Pipelines<'a> {
     renamed: BTreeMap<String, String>,
 }
 
-impl<'a> Pipelines<'a> {
+impl<'a> PipelinePair<'a> {
     fn new(old: &'a Pipeline, new: &'a Pipeline, engine: &'a dyn SqlEngine) -> Self {
         let old_nodes = earlier_nodes(old, new);
         let pairs = new
@@ -115,7 +115,7 @@ impl<'a> Pipelines<'a> {
         self.old_nodes.get(new.index()).copied().flatten()
     }
 
-    fn nodes(&self) -> Vec<Difference> {
+    fn nodes(&self) -> Vec<PipelineDifference> {
         let mut found = Vec::new();
         let mut is_rewired = false;
         for new in &self.new.nodes {
@@ -148,7 +148,7 @@ impl<'a> Pipelines<'a> {
                     NodeKind::Query(query) => query.uses.clone(),
                     NodeKind::Source(_) => None,
                 };
-                found.push(Difference {
+                found.push(PipelineDifference {
                     part,
                     uses,
                     what: changes.join("; "),
@@ -157,7 +157,7 @@ impl<'a> Pipelines<'a> {
                 new_columns::effect(self.engine, [(self.old, old), (self.new, new)])
                     .or_else(|| self.effect_of_order(new))
             {
-                found.push(Difference {
+                found.push(PipelineDifference {
                     part,
                     uses: None,
                     what,
@@ -165,7 +165,7 @@ impl<'a> Pipelines<'a> {
             }
         }
         if is_rewired && self.have_same_nodes() {
-            found.push(Difference {
+            found.push(PipelineDifference {
                 part: String::new(),
                 uses: None,
                 what: "steps read the rows of other steps or sources".to_owned(),
@@ -188,8 +188,8 @@ impl<'a> Pipelines<'a> {
         let ((old_rest, old_body), (new_rest, new_body)) = (without_body(old), without_body(new));
         let mut changes = changed_fields(&old_rest, &new_rest);
         if old_body != new_body {
-            let item = Item::scenario("");
-            let mut cx = Comparison::new(self.engine, item, ["", ""]);
+            let item = ChangedItem::scenario("");
+            let mut cx = FeatureComparison::new(self.engine, item, ["", ""]);
             cx.renamed.clone_from(&self.renamed);
             let ((before, old_views), (after, new_views)) = (
                 visible_columns(self.old, old),
@@ -197,13 +197,13 @@ impl<'a> Pipelines<'a> {
             );
             let bindings = bindings(new);
             let context = BodyContext {
-                input: SqlContext {
+                input: SqlSchemas {
                     before,
                     after,
                     bindings: bindings.clone(),
                 },
                 views: [old_views, new_views],
-                output: SqlContext {
+                output: SqlSchemas {
                     before: Some(old.schema.clone()),
                     after: Some(new.schema.clone()),
                     bindings,
@@ -220,7 +220,7 @@ impl<'a> Pipelines<'a> {
         changes
     }
 
-    fn sinks(&self) -> Vec<Difference> {
+    fn sinks(&self) -> Vec<PipelineDifference> {
         let mut found = Vec::new();
         for (new, old) in self.new.sinks.iter().zip(earlier_sinks(self.old, self.new)) {
             let Some(old) = old else { continue };
@@ -248,7 +248,7 @@ impl<'a> Pipelines<'a> {
                 }
             }
             if !changes.is_empty() {
-                found.push(Difference {
+                found.push(PipelineDifference {
                     part: base_name(&new.name).to_owned(),
                     uses: None,
                     what: changes.join("; "),
@@ -259,7 +259,7 @@ impl<'a> Pipelines<'a> {
     }
 
     /// Compares everything that belongs to no node and no sink.
-    fn whole(&self) -> Option<Difference> {
+    fn whole(&self) -> Option<PipelineDifference> {
         let mut changes = changed_fields(
             &without_parts(self.old, self.new),
             &without_parts(self.new, self.old),
@@ -309,7 +309,7 @@ impl<'a> Pipelines<'a> {
         }) {
             changes.push("the checks of `Then` lines".to_owned());
         }
-        (!changes.is_empty()).then(|| Difference {
+        (!changes.is_empty()).then(|| PipelineDifference {
             part: String::new(),
             uses: None,
             what: changes.join("; "),
@@ -317,11 +317,11 @@ impl<'a> Pipelines<'a> {
     }
 
     /// The context of SQL that reads the rows of these nodes.
-    fn context(&self, old: NodeId, new: NodeId) -> SqlContext {
-        SqlContext {
+    fn context(&self, old: NodeId, new: NodeId) -> SqlSchemas {
+        SqlSchemas {
             before: schema(self.old, old).cloned(),
             after: schema(self.new, new).cloned(),
-            ..SqlContext::default()
+            ..SqlSchemas::default()
         }
     }
 
@@ -358,7 +358,7 @@ fn bindings(node: &Node) -> Bindings {
 }
 
 /// The columns that the SQL of a node can use: those of its input, or those of its views.
-fn visible_columns(pipeline: &Pipeline, node: &Node) -> (Option<Schema>, Option<Views>) {
+fn visible_columns(pipeline: &Pipeline, node: &Node) -> (Option<Schema>, Option<ViewSchemas>) {
     match &node.kind {
         NodeKind::Source(_) => (None, None),
         NodeKind::Rows(rows) => (schema(pipeline, rows.input).cloned(), None),
@@ -406,7 +406,9 @@ fn without_body(node: &Node) -> (Node, StepBody) {
         NodeKind::Query(query) => {
             query.uses = None;
             query.views.clear();
-            body.actions = vec![block(Action::Query(sql(std::mem::take(&mut query.sql))))];
+            body.actions = vec![block(StepAction::Query(sql(std::mem::take(
+                &mut query.sql,
+            ))))];
             body.then = std::mem::take(&mut query.then)
                 .into_iter()
                 .map(titled)
@@ -539,8 +541,8 @@ fn add_changed_fields(name: &str, old: &Value, new: &Value, names: &mut BTreeSet
     }
 }
 
-fn sql(text: String) -> Sql {
-    Sql {
+fn sql(text: String) -> SpannedSql {
+    SpannedSql {
         text,
         range: TextRange::default(),
     }
@@ -557,7 +559,7 @@ fn titled(condition: Condition) -> TitledSql {
     }
 }
 
-fn block(action: Action) -> DoBlock {
+fn block(action: StepAction) -> DoBlock {
     DoBlock {
         title: None,
         action,
@@ -565,25 +567,25 @@ fn block(action: Action) -> DoBlock {
     }
 }
 
-fn row_action(action: RowAction) -> Action {
+fn row_action(action: RowAction) -> StepAction {
     match action {
-        RowAction::Assign(list) => Action::Assign(
+        RowAction::Assign(list) => StepAction::Assign(
             list.into_iter()
                 .map(|(name, text)| (spanned(name), sql(text)))
                 .collect(),
         ),
-        RowAction::Rename(list) => Action::Rename(
+        RowAction::Rename(list) => StepAction::Rename(
             list.into_iter()
                 .map(|(from, to)| (spanned(from), spanned(to)))
                 .collect(),
         ),
         RowAction::DropColumns(names) => {
-            Action::DropColumns(names.into_iter().map(spanned).collect())
+            StepAction::DropColumns(names.into_iter().map(spanned).collect())
         }
         RowAction::KeepColumns(names) => {
-            Action::KeepColumns(names.into_iter().map(spanned).collect())
+            StepAction::KeepColumns(names.into_iter().map(spanned).collect())
         }
-        RowAction::DropWhere(text) => Action::DropWhere(sql(text)),
-        RowAction::KeepWhere(text) => Action::KeepWhere(sql(text)),
+        RowAction::DropWhere(text) => StepAction::DropWhere(sql(text)),
+        RowAction::KeepWhere(text) => StepAction::KeepWhere(sql(text)),
     }
 }

@@ -1,14 +1,14 @@
 //! Compares how two versions of a golden compare their rows.
 
 use super::arguments::named_arguments;
-use runi_lang::ast::Golden;
+use runi_lang::ast::GoldenTag;
 use runi_model::ir::Tolerance;
 use std::collections::{BTreeMap, BTreeSet};
 
-type Arguments = BTreeMap<String, String>;
+type GoldenArguments = BTreeMap<String, String>;
 
 /// The arguments of a golden in one spelling.
-pub(super) fn arguments(golden: &Golden) -> Arguments {
+pub(super) fn arguments(golden: &GoldenTag) -> GoldenArguments {
     let mut arguments = named_arguments(&golden.args);
     arguments.retain(|name, text| (name.as_str(), text.as_str()) != ("order", "any"));
     for (name, text) in arguments
@@ -28,7 +28,7 @@ pub(super) fn arguments(golden: &Golden) -> Arguments {
     arguments
 }
 
-fn items<'a>(arguments: &'a Arguments, name: &str) -> BTreeSet<&'a str> {
+fn items<'a>(arguments: &'a GoldenArguments, name: &str) -> BTreeSet<&'a str> {
     arguments
         .get(name)
         .into_iter()
@@ -37,7 +37,7 @@ fn items<'a>(arguments: &'a Arguments, name: &str) -> BTreeSet<&'a str> {
 }
 
 /// Whether the new version may accept an output that the old one refused.
-pub(super) fn is_weaker(old: &Arguments, new: &Arguments) -> bool {
+pub(super) fn is_weaker(old: &GoldenArguments, new: &GoldenArguments) -> bool {
     let is_dropped = |name: &str| old.contains_key(name) && !new.contains_key(name);
     let has_more = |name: &str| !items(new, name).is_subset(&items(old, name));
     let has_fewer_columns = new.contains_key("columns")
@@ -52,7 +52,7 @@ pub(super) fn is_weaker(old: &Arguments, new: &Arguments) -> bool {
         || is_laxer(old, new)
 }
 
-fn is_laxer(old: &Arguments, new: &Arguments) -> bool {
+fn is_laxer(old: &GoldenArguments, new: &GoldenArguments) -> bool {
     let (old, new) = (tolerances(old), tolerances(new));
     // A column that loses its own tolerance gets the one for all columns.
     old.keys().chain(new.keys()).any(|(column, is_time)| {
@@ -66,7 +66,7 @@ fn is_laxer(old: &Arguments, new: &Arguments) -> bool {
 }
 
 /// The tolerances by their column, and by whether they are for times.
-fn tolerances(arguments: &Arguments) -> BTreeMap<(Option<&str>, bool), Tolerance> {
+fn tolerances(arguments: &GoldenArguments) -> BTreeMap<(Option<&str>, bool), Tolerance> {
     let parsed = items(arguments, "tolerance")
         .into_iter()
         .filter_map(|item| Tolerance::with_column(item).ok());

@@ -1,12 +1,12 @@
 //! Compares the signatures and bodies of reusable steps.
 
 use super::body::{self, BodyContext};
-use super::sql::{SqlContext, Views};
-use super::{Comparison, Features, Placed, verification};
-use crate::change::{Change, Item, ItemKind};
+use super::sql::{SqlSchemas, ViewSchemas};
+use super::{FeatureComparison, FeatureSet, LocatedItem, verification};
+use crate::change::{ChangedItem, ItemChange, ItemKind};
 use crate::contract::compare_numbers;
 use crate::text::code_or_unset;
-use runi_lang::ast::{Param, ParamType, Spanned, StepDef};
+use runi_lang::ast::{ParamType, Spanned, StepDef, StepParam};
 use runi_lang::check::{StepShape, step_entry};
 use runi_model::compatibility::rules::{
     I001, I002, I003, I004, I005, I006, I007, I008, I009, I010, I011, I012, I013, I014, I015, I016,
@@ -19,13 +19,13 @@ use std::collections::BTreeMap;
 
 /// The identity of a reusable step.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct StepKey {
+struct StepIdentity {
     name: String,
     version: Option<u32>,
     domain: Option<String>,
 }
 
-impl StepKey {
+impl StepIdentity {
     fn new(def: &StepDef) -> Self {
         Self {
             name: def.name.value.clone(),
@@ -40,16 +40,16 @@ impl StepKey {
 }
 
 pub(super) fn compare(
-    before: &Features<'_>,
-    after: &Features<'_>,
+    before: &FeatureSet<'_>,
+    after: &FeatureSet<'_>,
     engine: &dyn SqlEngine,
-) -> Vec<Change> {
+) -> Vec<ItemChange> {
     let (old_steps, mut new_steps) = (steps(before), steps(after));
     let mut changes = Vec::new();
     let comparison = |def: &StepDef, paths| {
-        Comparison::new(
+        FeatureComparison::new(
             engine,
-            Item {
+            ChangedItem {
                 kind: ItemKind::Step,
                 name: def.display_name(),
             },
@@ -126,20 +126,20 @@ pub(super) fn compare(
     changes
 }
 
-fn definitions(cx: &mut Comparison<'_>, old: &StepDef, new: &StepDef) {
+fn definitions(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
     super::accepts(cx, &old.accepted, &new.accepted);
     signature(cx, old, new);
     bodies(cx, old, new);
 }
 
-fn steps<'a>(features: &Features<'a>) -> BTreeMap<StepKey, Placed<'a, StepDef>> {
+fn steps<'a>(features: &FeatureSet<'a>) -> BTreeMap<StepIdentity, LocatedItem<'a, StepDef>> {
     features
         .steps
         .iter()
         .map(|(path, value)| {
             (
-                StepKey::new(value),
-                Placed {
+                StepIdentity::new(value),
+                LocatedItem {
                     path,
                     value: *value,
                 },
@@ -148,7 +148,7 @@ fn steps<'a>(features: &Features<'a>) -> BTreeMap<StepKey, Placed<'a, StepDef>> 
         .collect()
 }
 
-fn signature(cx: &mut Comparison<'_>, old: &StepDef, new: &StepDef) {
+fn signature(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
     for param in &old.params {
         match new
             .params
@@ -212,7 +212,7 @@ fn signature(cx: &mut Comparison<'_>, old: &StepDef, new: &StepDef) {
     }
 }
 
-fn parameter(cx: &mut Comparison<'_>, old: &Param, new: &Param) {
+fn parameter(cx: &mut FeatureComparison<'_>, old: &StepParam, new: &StepParam) {
     let name = &new.name.value;
     let (before, after) = (Some(old.name.range), Some(new.name.range));
     if old.ty.value != new.ty.value {
@@ -263,12 +263,12 @@ fn is_same_number(old: &str, new: &str, was: &ParamType, is: &ParamType) -> bool
     numeric(was) && numeric(is) && compare_numbers(old, new).is_some_and(std::cmp::Ordering::is_eq)
 }
 
-type Columns = [(Spanned<String>, Spanned<DataType>)];
+type SignatureColumns = [(Spanned<String>, Spanned<DataType>)];
 
 fn columns(
-    cx: &mut Comparison<'_>,
-    old: &Columns,
-    new: &Columns,
+    cx: &mut FeatureComparison<'_>,
+    old: &SignatureColumns,
+    new: &SignatureColumns,
     verb: &str,
     [added, removed, retyped]: [&'static Rule; 3],
 ) {
@@ -317,7 +317,7 @@ fn columns(
 
 /// Compares bodies with the schema of the signature. Each parameter is a column that may have any value of its type, so bodies that are
 /// equivalent here are equivalent for every use of the step.
-fn bodies(cx: &mut Comparison<'_>, old: &StepDef, new: &StepDef) {
+fn bodies(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
     let ((old_input, mut bindings), (new_input, new_bindings)) = (input_of(old), input_of(new));
     for binding in new_bindings {
         if !bindings.iter().any(|(name, _)| *name == binding.0) {
@@ -337,17 +337,17 @@ fn bodies(cx: &mut Comparison<'_>, old: &StepDef, new: &StepDef) {
             .iter()
             .any(|param| matches!(param.ty.value, ParamType::Table(_)))
     };
-    let views = |def: &StepDef, input: &Schema| -> Option<Views> {
+    let views = |def: &StepDef, input: &Schema| -> Option<ViewSchemas> {
         (!has_tables(def)).then(|| vec![("input".to_owned(), input.clone())])
     };
     let context = BodyContext {
         views: [views(old, &old_input), views(new, &new_input)],
-        input: SqlContext {
+        input: SqlSchemas {
             before: Some(old_input),
             after: Some(new_input),
             bindings: bindings.clone(),
         },
-        output: SqlContext {
+        output: SqlSchemas {
             before: Some(output(old)),
             after: Some(output(new)),
             bindings,

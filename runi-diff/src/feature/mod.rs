@@ -34,14 +34,14 @@ mod sql;
 mod verification;
 
 pub(super) use arguments::named_arguments;
-pub(super) use compiled::{Difference, differences, with_new_plugins};
+pub(super) use compiled::{PipelineDifference, differences, with_new_plugins};
 pub(super) use matching::{earlier_nodes, earlier_sinks};
 pub(super) use privacy::{describe_mask, has_other_key, is_weaker};
 
-use super::change::{Change, FileSpan, Item};
+use super::change::{ChangedItem, FileSpan, ItemChange};
 use super::contract::describe_accept;
 use super::text::shortened;
-use runi_lang::ast::{FeatureFile, Scenario, Spanned, StepDef};
+use runi_lang::ast::{FeatureFile, ScenarioDef, Spanned, StepDef};
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::rules::{W001, W002, X007};
 use runi_model::contract::Accept;
@@ -56,16 +56,16 @@ use std::collections::BTreeMap;
 /// Features that are equal in both versions may be left out, but then of both: a feature that only one side contains counts as added or
 /// removed. A scenario without a pipeline is compared by its text alone, without equivalent rewrites and privacy.
 #[derive(Debug, Clone, Default)]
-pub struct Features<'a> {
+pub struct FeatureSet<'a> {
     /// Scenarios, each with the path of its file.
-    pub scenarios: Vec<(&'a str, &'a Scenario)>,
+    pub scenarios: Vec<(&'a str, &'a ScenarioDef)>,
     /// Reusable steps, each with the path of its file.
     pub steps: Vec<(&'a str, &'a StepDef)>,
     /// Plans of the scenarios, all for the same environment.
     pub pipelines: &'a [Pipeline],
 }
 
-impl<'a> Features<'a> {
+impl<'a> FeatureSet<'a> {
     #[must_use]
     pub fn from_files(files: &[(&'a str, &'a FeatureFile)], pipelines: &'a [Pipeline]) -> Self {
         let scenarios = files
@@ -84,26 +84,26 @@ impl<'a> Features<'a> {
 
 /// An item and the path of its file.
 #[derive(Debug, Clone, Copy)]
-struct Placed<'a, T> {
+struct LocatedItem<'a, T> {
     path: &'a str,
     value: &'a T,
 }
 
 /// The comparison of two versions of one item, and the changes found so far.
-struct Comparison<'a> {
+struct FeatureComparison<'a> {
     engine: &'a dyn SqlEngine,
-    item: Item,
+    item: ChangedItem,
     /// The path of the item's file in the old and in the new version.
     paths: [&'a str; 2],
     /// The old and the new plan of a scenario, if they exist.
     plans: [Option<&'a Pipeline>; 2],
     /// Renamed views of a scenario, from old to new names.
     renamed: BTreeMap<String, String>,
-    changes: Vec<Change>,
+    changes: Vec<ItemChange>,
 }
 
-impl<'a> Comparison<'a> {
-    fn new(engine: &'a dyn SqlEngine, item: Item, paths: [&'a str; 2]) -> Self {
+impl<'a> FeatureComparison<'a> {
+    fn new(engine: &'a dyn SqlEngine, item: ChangedItem, paths: [&'a str; 2]) -> Self {
         Self {
             engine,
             item,
@@ -122,9 +122,9 @@ impl<'a> Comparison<'a> {
         message: String,
         before: Option<TextRange>,
         after: Option<TextRange>,
-    ) -> &mut Change {
+    ) -> &mut ItemChange {
         let [old_path, new_path] = self.paths;
-        let mut change = Change::new(rule, &self.item, part, message);
+        let mut change = ItemChange::new(rule, &self.item, part, message);
         change.before = before.map(|range| FileSpan {
             path: old_path.to_owned(),
             range,
@@ -146,11 +146,15 @@ impl<'a> Comparison<'a> {
 }
 
 #[must_use]
-pub fn compare(before: &Features<'_>, after: &Features<'_>, engine: &dyn SqlEngine) -> Vec<Change> {
+pub fn compare(
+    before: &FeatureSet<'_>,
+    after: &FeatureSet<'_>,
+    engine: &dyn SqlEngine,
+) -> Vec<ItemChange> {
     let mut changes = Vec::new();
     let (old_scenarios, new_scenarios) = (scenarios(before), scenarios(after));
-    let comparison = |scenario: &Scenario, paths| {
-        Comparison::new(engine, Item::scenario(&scenario.name.value), paths)
+    let comparison = |scenario: &ScenarioDef, paths| {
+        FeatureComparison::new(engine, ChangedItem::scenario(&scenario.name.value), paths)
     };
     for (slug, old) in &old_scenarios {
         let Some(new) = new_scenarios.get(slug) else {
@@ -194,7 +198,7 @@ pub fn compare(before: &Features<'_>, after: &Features<'_>, engine: &dyn SqlEngi
 }
 
 /// Compares the `@accept` tags of a scenario or step.
-fn accepts(cx: &mut Comparison<'_>, old: &[Spanned<Accept>], new: &[Spanned<Accept>]) {
+fn accepts(cx: &mut FeatureComparison<'_>, old: &[Spanned<Accept>], new: &[Spanned<Accept>]) {
     let part = |accept: &Accept| accept.on.clone().unwrap_or_default();
     let has =
         |list: &[Spanned<Accept>], accept: &Accept| list.iter().any(|other| other.value == *accept);
@@ -219,14 +223,14 @@ fn accepts(cx: &mut Comparison<'_>, old: &[Spanned<Accept>], new: &[Spanned<Acce
 }
 
 /// Scenarios by slug, which is unique in a workspace.
-fn scenarios<'a>(features: &Features<'a>) -> BTreeMap<String, Placed<'a, Scenario>> {
+fn scenarios<'a>(features: &FeatureSet<'a>) -> BTreeMap<String, LocatedItem<'a, ScenarioDef>> {
     features
         .scenarios
         .iter()
         .map(|(path, value)| {
             (
                 slug(&value.name.value),
-                Placed {
+                LocatedItem {
                     path,
                     value: *value,
                 },
@@ -235,7 +239,7 @@ fn scenarios<'a>(features: &Features<'a>) -> BTreeMap<String, Placed<'a, Scenari
         .collect()
 }
 
-fn plan<'a>(features: &Features<'a>, slug: &str) -> Option<&'a Pipeline> {
+fn plan<'a>(features: &FeatureSet<'a>, slug: &str) -> Option<&'a Pipeline> {
     features
         .pipelines
         .iter()

@@ -2,12 +2,12 @@
 //!
 //! Columns are followed through renames and computations. Changed labels of a contract are reported by the comparison of contracts.
 
-use super::Comparison;
+use super::FeatureComparison;
 use super::body::written;
-use super::sinks::Matched;
+use super::sinks::MatchedSinks;
 use crate::contract::compare_masks;
 use crate::text::code_or_unset;
-use runi_lang::ast::{Scenario, Spanned, StepUse};
+use runi_lang::ast::{ScenarioDef, Spanned, StepUse};
 use runi_model::compatibility::Verdict;
 use runi_model::compatibility::rules::{M001, M002, M003, M004, M005, M006, M007};
 use runi_model::contract::{Contract, Field, Mask, Release};
@@ -18,16 +18,20 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Contract and field of a source column.
-type Origin = (String, String);
+type SourceField = (String, String);
 
 /// The source columns that reach a sink, by output column.
-type Origins = BTreeMap<String, BTreeSet<Origin>>;
+type SourceFieldsByColumn = BTreeMap<String, BTreeSet<SourceField>>;
 
 /// A sink in the old plan, and its range in the feature.
 type OldSink<'p> = (&'p SinkNode, TextRange);
 
 /// Compares the outputs of two plans. `old` is `None` for an added scenario.
-pub(super) fn compare(cx: &mut Comparison<'_>, old: Option<(&Scenario, &Matched)>, new: &Scenario) {
+pub(super) fn compare(
+    cx: &mut FeatureComparison<'_>,
+    old: Option<(&ScenarioDef, &MatchedSinks)>,
+    new: &ScenarioDef,
+) {
     if let Some((old, _)) = old {
         herd(cx, old, new);
         small_groups(cx, old, new);
@@ -78,7 +82,7 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: Option<(&Scenario, &Matched)
 }
 
 /// The plan's node for a sink of the scenario.
-fn sink_node<'p>(plan: &'p Pipeline, scenario: &Scenario, at: usize) -> Option<&'p SinkNode> {
+fn sink_node<'p>(plan: &'p Pipeline, scenario: &ScenarioDef, at: usize) -> Option<&'p SinkNode> {
     (plan.sinks.len() == scenario.sinks.len())
         .then(|| plan.sinks.get(at))
         .flatten()
@@ -107,19 +111,19 @@ fn label(field: &Field) -> Option<String> {
 }
 
 /// The privacy tags of a source column, as the plan has them.
-fn label_of(plan: &Pipeline, (contract, field): &Origin) -> Option<String> {
+fn label_of(plan: &Pipeline, (contract, field): &SourceField) -> Option<String> {
     source_contracts(plan)
         .filter(|(_, known)| known.name == *contract)
         .find_map(|(_, contract)| label(contract.field(field)?))
 }
 
 /// The source columns whose values reach a sink. A count does not reveal values, so it is left out.
-fn origins(plan: &Pipeline, sink: &SinkNode) -> Origins {
+fn origins(plan: &Pipeline, sink: &SinkNode) -> SourceFieldsByColumn {
     let lineage = plan
         .lineage
         .iter()
         .find(|lineage| lineage.sink == sink.name);
-    let mut origins = Origins::new();
+    let mut origins = SourceFieldsByColumn::new();
     for column in lineage.into_iter().flat_map(|lineage| &lineage.columns) {
         let from = column
             .from
@@ -161,10 +165,10 @@ pub(crate) fn describe_mask(mask: Option<&Mask>) -> String {
 
 /// Reports columns that are masked less because the sink has another contract. Changes within a contract are reported there.
 fn weaker_masks(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     sink: &str,
     (old, old_range): OldSink<'_>,
-    (plan, new, origins): (&Pipeline, &SinkNode, &Origins),
+    (plan, new, origins): (&Pipeline, &SinkNode, &SourceFieldsByColumn),
     range: TextRange,
 ) {
     let contract = |sink: &SinkNode| {
@@ -209,13 +213,13 @@ fn weaker_masks(
 
 /// Reports sensitive columns that newly reach a sink.
 fn new_origins(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     sink: &str,
-    old: &Origins,
-    (plan, node, new): (&Pipeline, &SinkNode, &Origins),
+    old: &SourceFieldsByColumn,
+    (plan, node, new): (&Pipeline, &SinkNode, &SourceFieldsByColumn),
     [before, after]: [Option<TextRange>; 2],
 ) {
-    let known: BTreeSet<&Origin> = old.values().flatten().collect();
+    let known: BTreeSet<&SourceField> = old.values().flatten().collect();
     for (column, origins) in new {
         let mask = mask(node, column);
         if mask.is_some_and(Mask::erases_value) {
@@ -238,14 +242,14 @@ fn new_origins(
 
 /// Reports sensitive columns that newly reach a quarantine sink.
 fn quarantine(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     old_plan: Option<&Pipeline>,
     new_plan: &Pipeline,
     old_sink: Option<OldSink<'_>>,
     range: TextRange,
 ) {
     // Quarantined rows contain all columns of all sources.
-    let origins = |plan: &Pipeline| -> BTreeSet<Origin> {
+    let origins = |plan: &Pipeline| -> BTreeSet<SourceField> {
         source_contracts(plan)
             .flat_map(|(_, contract)| {
                 contract
@@ -255,7 +259,7 @@ fn quarantine(
             })
             .collect()
     };
-    let sensitive = |origins: Vec<&Origin>| -> String {
+    let sensitive = |origins: Vec<&SourceField>| -> String {
         let labelled = origins.into_iter().filter_map(|origin| {
             Some(format!(
                 "`{}.{}` ({})",
@@ -306,7 +310,7 @@ pub(crate) fn has_other_key(before: &Pipeline, after: &Pipeline) -> bool {
 }
 
 /// Reports each `@release` that is new, or that changed.
-fn releases(cx: &mut Comparison<'_>, old: Option<&Scenario>, new: &Scenario) {
+fn releases(cx: &mut FeatureComparison<'_>, old: Option<&ScenarioDef>, new: &ScenarioDef) {
     let before = old.map(all_releases).unwrap_or_default();
     for (view, release) in all_releases(new) {
         if before
@@ -343,7 +347,7 @@ fn releases(cx: &mut Comparison<'_>, old: Option<&Scenario>, new: &Scenario) {
 }
 
 /// Reports steps that compute something else from a field that they release.
-fn released_results(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+fn released_results(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let body = |step: &StepUse| {
         step.body
             .actions
@@ -377,7 +381,7 @@ fn released_results(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
 }
 
 /// The releases of all sources and steps, with their names.
-fn all_releases(scenario: &Scenario) -> Vec<(String, &Spanned<Release>)> {
+fn all_releases(scenario: &ScenarioDef) -> Vec<(String, &Spanned<Release>)> {
     let sources = scenario
         .sources
         .iter()
@@ -393,7 +397,7 @@ fn all_releases(scenario: &Scenario) -> Vec<(String, &Spanned<Release>)> {
 }
 
 /// Reports each `@min_group` that was removed or lowered, or that counts other members.
-fn small_groups(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+fn small_groups(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     for step in &old.steps {
         let Some(floor) = &step.min_group else {
             continue;
@@ -422,13 +426,13 @@ fn small_groups(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     }
 }
 
-fn herd(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
-    let name = |scenario: &Scenario| scenario.herd.as_ref().map(|herd| herd.value.clone());
+fn herd(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
+    let name = |scenario: &ScenarioDef| scenario.herd.as_ref().map(|herd| herd.value.clone());
     let (before, after) = (name(old), name(new));
     if before == after {
         return;
     }
-    let range = |scenario: &Scenario| {
+    let range = |scenario: &ScenarioDef| {
         Some(
             scenario
                 .herd

@@ -1,12 +1,12 @@
 //! Compares the sources, steps and windows of a scenario, and calls the sibling modules for the rest.
 
 use super::arguments::{changed_arguments, named_arguments, options};
-use super::body::{self, BodyContext, CHECKS, Condition};
+use super::body::{self, BodyContext, CHECKS, TitledCondition};
 use super::matching::take_first;
-use super::sql::{SqlContext, Views};
-use super::{Comparison, privacy, sinks, verification};
+use super::sql::{SqlSchemas, ViewSchemas};
+use super::{FeatureComparison, privacy, sinks, verification};
 use crate::text::code_or_unset;
-use runi_lang::ast::{Action, Scenario, Source, Spanned, StepBody, StepUse, Window};
+use runi_lang::ast::{ScenarioDef, SourceTag, Spanned, StepAction, StepBody, StepUse, WindowTag};
 use runi_model::compatibility::Rule;
 use runi_model::compatibility::rules::{
     V026, V027, V028, W003, W004, W005, W009, W010, W011, W012, W013, W014, W015, W016, W018, W019,
@@ -18,7 +18,7 @@ use runi_model::schema::Schema;
 use runi_model::sql::token_form;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let known = cx.changes.len();
     grouping(cx, old, new);
     super::accepts(cx, &old.accepted, &new.accepted);
@@ -46,7 +46,7 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     privacy::compare(cx, Some((old, &matched)), new);
 }
 
-fn grouping(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+fn grouping(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let (before, after) = (Some(old.name.range), Some(new.name.range));
     let value = |word: &Option<Spanned<String>>| word.as_ref().map(|word| word.value.clone());
     for (what, old, new) in [
@@ -68,7 +68,7 @@ fn grouping(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
             );
         }
     }
-    let labels = |scenario: &Scenario| -> BTreeSet<String> {
+    let labels = |scenario: &ScenarioDef| -> BTreeSet<String> {
         scenario
             .labels
             .iter()
@@ -88,8 +88,8 @@ fn grouping(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     }
 }
 
-fn sources(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
-    let mut added: Vec<&Source> = new.sources.iter().collect();
+fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
+    let mut added: Vec<&SourceTag> = new.sources.iter().collect();
     let mut unmatched = Vec::new();
     let mut pairs = Vec::new();
     for source in &old.sources {
@@ -100,7 +100,7 @@ fn sources(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     }
     for source in unmatched {
         // A source with another name that reads the same data was renamed.
-        let data = |source: &Source| {
+        let data = |source: &SourceTag| {
             ["path", "table", "topic", "contract"]
                 .map(|name| source.args.text(name).map(str::to_owned))
         };
@@ -166,10 +166,10 @@ fn sources(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     }
 }
 
-fn window(cx: &mut Comparison<'_>, old: Option<&Window>, new: Option<&Window>) {
-    let arguments = |window: &Window| {
+fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&WindowTag>) {
+    let arguments = |window: &WindowTag| {
         // A new argument must be added here.
-        let Window {
+        let WindowTag {
             length,
             every,
             session,
@@ -225,7 +225,7 @@ fn window(cx: &mut Comparison<'_>, old: Option<&Window>, new: Option<&Window>) {
 }
 
 /// Says at the change that causes it that a stream cannot go on. The changes of this scenario begin at `first`.
-fn lost_state(cx: &mut Comparison<'_>, first: usize) {
+fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
     let [Some(old), Some(new)] = cx.plans else {
         return;
     };
@@ -260,7 +260,7 @@ fn lost_state(cx: &mut Comparison<'_>, first: usize) {
 
 /// Compares an optional setting by its text.
 fn setting<T>(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     rule: &'static Rule,
     what: &str,
     values: [&Option<Spanned<T>>; 2],
@@ -284,7 +284,7 @@ fn setting<T>(
 }
 
 /// The view that the step at this index reads as `input`.
-fn input_of(scenario: &Scenario, at: usize) -> Option<String> {
+fn input_of(scenario: &ScenarioDef, at: usize) -> Option<String> {
     if let Some(from) = scenario.steps.get(at).and_then(|step| step.from.as_ref()) {
         return Some(from.value.clone());
     }
@@ -293,22 +293,22 @@ fn input_of(scenario: &Scenario, at: usize) -> Option<String> {
         .and_then(|above| scenario.steps.get(above))
     {
         Some(step) => Some(step.view().to_owned()),
-        None => scenario.sources.first().map(Source::view),
+        None => scenario.sources.first().map(SourceTag::view),
     }
 }
 
 /// Whether both versions have both views, the old and the new one.
 pub(super) fn has_both_views(
-    cx: &Comparison<'_>,
-    [old, new]: [&Scenario; 2],
+    cx: &FeatureComparison<'_>,
+    [old, new]: [&ScenarioDef; 2],
     old_view: &str,
     new_view: &str,
 ) -> bool {
-    let views = |scenario: &Scenario| -> BTreeSet<String> {
+    let views = |scenario: &ScenarioDef| -> BTreeSet<String> {
         scenario
             .sources
             .iter()
-            .map(Source::view)
+            .map(SourceTag::view)
             .chain(scenario.steps.iter().map(|step| step.view().to_owned()))
             .collect()
     };
@@ -322,7 +322,7 @@ type IndexedStep<'s> = (usize, &'s StepUse);
 /// The old and the new version of a step.
 type StepPair<'s> = (IndexedStep<'s>, IndexedStep<'s>);
 
-fn steps(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let mut added: Vec<IndexedStep<'_>> = new.steps.iter().enumerate().collect();
     let mut removed: Vec<IndexedStep<'_>> = Vec::new();
     let mut pairs: Vec<StepPair<'_>> = Vec::new();
@@ -397,7 +397,7 @@ fn steps(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     }
 }
 
-fn report_rename(cx: &mut Comparison<'_>, old: &StepUse, new: &StepUse) {
+fn report_rename(cx: &mut FeatureComparison<'_>, old: &StepUse, new: &StepUse) {
     let message = format!("the step `{}` was renamed to `{}`", old.view(), new.view());
     cx.report(&W018, new.view(), message, Some(old.range), Some(new.range));
 }
@@ -405,7 +405,7 @@ fn report_rename(cx: &mut Comparison<'_>, old: &StepUse, new: &StepUse) {
 /// Whether a step with another name and another body takes the place of an old one: it is between the same steps, has the same kinds of
 /// actions, and gives the same columns or more.
 fn is_changed_version(
-    cx: &Comparison<'_>,
+    cx: &FeatureComparison<'_>,
     pairs: &[StepPair<'_>],
     (old_at, old): IndexedStep<'_>,
     (new_at, new): IndexedStep<'_>,
@@ -465,7 +465,12 @@ fn differs_only_in_name(old: &StepUse, new: &StepUse) -> bool {
 }
 
 /// Reports steps that moved.
-fn order(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, pairs: &[StepPair<'_>]) {
+fn order(
+    cx: &mut FeatureComparison<'_>,
+    old: &ScenarioDef,
+    new: &ScenarioDef,
+    pairs: &[StepPair<'_>],
+) {
     // Finds the longest subsequence of steps in unchanged order. All others moved. Each chain is the longest one that ends at its pair.
     let mut chains: Vec<Vec<usize>> = Vec::new();
     for (index, (_, (new_at, _))) in pairs.iter().enumerate() {
@@ -482,7 +487,7 @@ fn order(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, pairs: &[StepP
         chains.push(chain);
     }
     let unmoved = chains.into_iter().max_by_key(Vec::len).unwrap_or_default();
-    let place = |scenario: &Scenario, at: usize| {
+    let place = |scenario: &ScenarioDef, at: usize| {
         input_of(scenario, at).map_or_else(|| "first".to_owned(), |view| format!("after `{view}`"))
     };
     for (_, ((old_at, old_step), (new_at, new_step))) in pairs
@@ -508,15 +513,15 @@ fn order(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, pairs: &[StepP
 
 /// Reports a changed input of a step, unless it follows from steps that were added, removed or moved.
 fn input(
-    cx: &mut Comparison<'_>,
-    (old, old_step): (&Scenario, IndexedStep<'_>),
-    (new, new_step): (&Scenario, IndexedStep<'_>),
+    cx: &mut FeatureComparison<'_>,
+    (old, old_step): (&ScenarioDef, IndexedStep<'_>),
+    (new, new_step): (&ScenarioDef, IndexedStep<'_>),
 ) {
     let (Some(old_view), Some(new_view)) = (input_of(old, old_step.0), input_of(new, new_step.0))
     else {
         return;
     };
-    let is_source = |scenario: &Scenario, view: &str| {
+    let is_source = |scenario: &ScenarioDef, view: &str| {
         scenario.sources.iter().any(|source| source.view() == view)
     };
     let (old_step, new_step) = (old_step.1, new_step.1);
@@ -545,7 +550,7 @@ fn input(
 /// Whether a step is a `select` that does not read `input`.
 fn ignores_input(step: &StepUse) -> bool {
     step.body.actions.iter().any(|block| match &block.action {
-        Action::Query(sql) => !super::sql::has_name(&sql.text, "input"),
+        StepAction::Query(sql) => !super::sql::has_name(&sql.text, "input"),
         _ => false,
     })
 }
@@ -566,7 +571,7 @@ fn use_arguments(step: &StepUse) -> BTreeMap<String, String> {
     arguments
 }
 
-fn step(cx: &mut Comparison<'_>, old: &StepUse, new: &StepUse) {
+fn step(cx: &mut FeatureComparison<'_>, old: &StepUse, new: &StepUse) {
     let name = new.view();
     let (old_definition, new_definition) = (&old.name.value, &new.name.value);
     let message = match (old.body.is_empty(), new.body.is_empty()) {
@@ -608,7 +613,7 @@ fn step(cx: &mut Comparison<'_>, old: &StepUse, new: &StepUse) {
 
 /// Compares the contract that the rows after a step are checked against.
 fn contract(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     step: &str,
     old: Option<&Spanned<String>>,
     new: Option<&Spanned<String>>,
@@ -641,7 +646,7 @@ struct StepSchemas {
     /// `None` for a `select`, which reads views.
     input: Option<Schema>,
     /// The views that a `select` can read.
-    views: Option<Views>,
+    views: Option<ViewSchemas>,
     output: Option<Schema>,
 }
 
@@ -685,7 +690,7 @@ impl StepSchemas {
             .body
             .actions
             .iter()
-            .any(|block| matches!(block.action, Action::Query(_)));
+            .any(|block| matches!(block.action, StepAction::Query(_)));
         Self {
             input: input.filter(|_| !is_query).and_then(schema),
             views,
@@ -694,28 +699,28 @@ impl StepSchemas {
     }
 }
 
-fn body_context(cx: &Comparison<'_>, old: &StepUse, new: &StepUse) -> BodyContext {
+fn body_context(cx: &FeatureComparison<'_>, old: &StepUse, new: &StepUse) -> BodyContext {
     let (old, new) = (
         StepSchemas::new(cx.plans[0], old),
         StepSchemas::new(cx.plans[1], new),
     );
     BodyContext {
-        input: SqlContext {
+        input: SqlSchemas {
             before: old.input,
             after: new.input,
-            ..SqlContext::default()
+            ..SqlSchemas::default()
         },
         views: [old.views, new.views],
-        output: SqlContext {
+        output: SqlSchemas {
             before: old.output,
             after: new.output,
-            ..SqlContext::default()
+            ..SqlSchemas::default()
         },
     }
 }
 
 /// Compares the checks of `Then` lines. Their titles are prose and may change freely.
-fn checks(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+fn checks(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let schema = |plan: Option<&Pipeline>| {
         let plan = plan?;
         let mut inputs = plan.checks.iter().map(|check| check.input);
@@ -727,10 +732,10 @@ fn checks(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
                 .map(|node| node.schema.clone())
         })?
     };
-    let context = SqlContext {
+    let context = SqlSchemas {
         before: schema(cx.plans[0]),
         after: schema(cx.plans[1]),
-        ..SqlContext::default()
+        ..SqlSchemas::default()
     };
     body::conditions(
         cx,
@@ -742,11 +747,11 @@ fn checks(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
     );
 }
 
-fn check_conditions(scenario: &Scenario) -> Vec<Condition<'_>> {
+fn check_conditions(scenario: &ScenarioDef) -> Vec<TitledCondition<'_>> {
     scenario
         .checks
         .iter()
-        .map(|check| Condition {
+        .map(|check| TitledCondition {
             title: None,
             sql: &check.sql,
         })

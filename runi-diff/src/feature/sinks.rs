@@ -2,10 +2,10 @@
 
 use super::arguments::{changed_arguments, options};
 use super::scenario::{has_both_views, node};
-use super::sql::{SqlContext, relate};
-use super::{Comparison, body, shorten};
+use super::sql::{SqlSchemas, relate};
+use super::{FeatureComparison, body, shorten};
 use crate::text::{code_or_unset, listed};
-use runi_lang::ast::{Scenario, Sink, SinkRoute, Source};
+use runi_lang::ast::{ScenarioDef, SinkRoute, SinkTag, SourceTag};
 use runi_lang::check::normalize_path;
 use runi_model::compatibility::Verdict;
 use runi_model::compatibility::rules::{
@@ -15,7 +15,7 @@ use runi_model::ir::Pipeline;
 use runi_model::sql::Relation;
 
 /// Sinks of the old and the new version that match, by index.
-pub(super) type Matched = Vec<(usize, usize)>;
+pub(super) type MatchedSinks = Vec<(usize, usize)>;
 
 /// Arguments with their own compatibility rules.
 const SEPARATE_ARGUMENTS: &[&str] = &[
@@ -23,10 +23,14 @@ const SEPARATE_ARGUMENTS: &[&str] = &[
 ];
 
 /// Compares sinks. Returns those that are in both versions.
-pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) -> Matched {
+pub(super) fn compare(
+    cx: &mut FeatureComparison<'_>,
+    old: &ScenarioDef,
+    new: &ScenarioDef,
+) -> MatchedSinks {
     let matched = match_sinks(old, new);
     let shown =
-        |sink: &Sink| target(sink).map_or_else(String::new, |target| format!(" (`{target}`)"));
+        |sink: &SinkTag| target(sink).map_or_else(String::new, |target| format!(" (`{target}`)"));
     for (_, sink) in old
         .sinks
         .iter()
@@ -71,19 +75,26 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) -
 }
 
 /// A sink of a switch. Each row of a step goes to the first sink whose condition it matches, or else to the one with `otherwise`.
-struct Case<'s> {
-    sink: &'s Sink,
+struct SwitchCase<'s> {
+    sink: &'s SinkTag,
     /// The index of the sink in the other version.
     other: Option<usize>,
 }
 
 /// The sinks of one version that can lose rows to an earlier sink, with `otherwise` last.
-fn cases<'s>(scenario: &'s Scenario, other: impl Fn(usize) -> Option<usize>) -> Vec<Case<'s>> {
-    let sinks = scenario.sinks.iter().enumerate().map(|(at, sink)| Case {
-        sink,
-        other: other(at),
-    });
-    let (mut cases, others): (Vec<Case<'_>>, Vec<Case<'_>>) = sinks
+fn cases<'s>(
+    scenario: &'s ScenarioDef,
+    other: impl Fn(usize) -> Option<usize>,
+) -> Vec<SwitchCase<'s>> {
+    let sinks = scenario
+        .sinks
+        .iter()
+        .enumerate()
+        .map(|(at, sink)| SwitchCase {
+            sink,
+            other: other(at),
+        });
+    let (mut cases, others): (Vec<SwitchCase<'_>>, Vec<SwitchCase<'_>>) = sinks
         .filter(|case| matches!(case.sink.route, SinkRoute::When(_) | SinkRoute::Otherwise))
         .partition(|case| case.sink.route != SinkRoute::Otherwise);
     cases.extend(others);
@@ -91,7 +102,12 @@ fn cases<'s>(scenario: &'s Scenario, other: impl Fn(usize) -> Option<usize>) -> 
 }
 
 /// Reports sinks that take rows from others, or leave rows to them, because they were added, removed or moved.
-fn switch(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, matched: &Matched) {
+fn switch(
+    cx: &mut FeatureComparison<'_>,
+    old: &ScenarioDef,
+    new: &ScenarioDef,
+    matched: &MatchedSinks,
+) {
     let old_cases = cases(old, |at| {
         matched
             .iter()
@@ -136,8 +152,8 @@ fn switch(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, matched: &Mat
             continue;
         };
         // The sinks that were before this one and are now behind it.
-        let was_behind = |other: &Case<'_>| {
-            let old_at = |wanted: &Sink| {
+        let was_behind = |other: &SwitchCase<'_>| {
+            let old_at = |wanted: &SinkTag| {
                 old_cases
                     .iter()
                     .position(|case| std::ptr::eq(case.sink, wanted))
@@ -149,7 +165,7 @@ fn switch(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, matched: &Mat
             matches!((old_at(old_sink), other), (Some(this), Some(other)) if other < this)
         };
         let is_overtaken =
-            |other: &&Case<'_>| other.sink.after == case.sink.after && was_behind(other);
+            |other: &&SwitchCase<'_>| other.sink.after == case.sink.after && was_behind(other);
         if let Some(other) = new_cases.iter().skip(at + 1).find(is_overtaken) {
             let other = other.sink.base_name();
             let message = format!(
@@ -167,7 +183,7 @@ fn switch(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario, matched: &Mat
 }
 
 /// The names of the sinks that both versions have and that get the rows which the case at this index leaves.
-fn later_cases(cases: &[Case<'_>], at: usize) -> Vec<String> {
+fn later_cases(cases: &[SwitchCase<'_>], at: usize) -> Vec<String> {
     let after = cases.get(at).map(|case| case.sink.after);
     let later = cases
         .iter()
@@ -177,7 +193,7 @@ fn later_cases(cases: &[Case<'_>], at: usize) -> Vec<String> {
 }
 
 /// The normalized path of a sink, and its table or its topic.
-fn target(sink: &Sink) -> Option<String> {
+fn target(sink: &SinkTag) -> Option<String> {
     let name = sink
         .args
         .text("table")
@@ -192,8 +208,11 @@ fn target(sink: &Sink) -> Option<String> {
 }
 
 /// The addresses of a sink in both plans, if it has another connection that leads elsewhere.
-fn moved_by_connection(cx: &Comparison<'_>, sinks: [&Sink; 2]) -> Option<[Option<String>; 2]> {
-    let address = |plan: Option<&Pipeline>, sink: &Sink| {
+fn moved_by_connection(
+    cx: &FeatureComparison<'_>,
+    sinks: [&SinkTag; 2],
+) -> Option<[Option<String>; 2]> {
+    let address = |plan: Option<&Pipeline>, sink: &SinkTag| {
         let node = plan?
             .sinks
             .iter()
@@ -206,12 +225,12 @@ fn moved_by_connection(cx: &Comparison<'_>, sinks: [&Sink; 2]) -> Option<[Option
         .then_some([Some(before), Some(after)])
 }
 
-type SinkComparison<'a> = &'a dyn Fn(&Sink, &Sink) -> bool;
+type SinkComparison<'a> = &'a dyn Fn(&SinkTag, &SinkTag) -> bool;
 
 /// Matches sinks by target and name, then by target, then by name.
-fn match_sinks(old: &Scenario, new: &Scenario) -> Matched {
-    let same_target = |a: &Sink, b: &Sink| target(a) == target(b);
-    let same_name = |a: &Sink, b: &Sink| a.base_name() == b.base_name();
+fn match_sinks(old: &ScenarioDef, new: &ScenarioDef) -> MatchedSinks {
+    let same_target = |a: &SinkTag, b: &SinkTag| target(a) == target(b);
+    let same_name = |a: &SinkTag, b: &SinkTag| a.base_name() == b.base_name();
     let rules: [SinkComparison<'_>; 3] = [
         &|a, b| same_target(a, b) && same_name(a, b),
         &|a, b| same_target(a, b) && target(a).is_some(),
@@ -219,7 +238,7 @@ fn match_sinks(old: &Scenario, new: &Scenario) -> Matched {
             same_name(a, b) && (a.route == SinkRoute::Invalid) == (b.route == SinkRoute::Invalid)
         },
     ];
-    let mut matched = Matched::new();
+    let mut matched = MatchedSinks::new();
     for is_same in rules {
         for (old_at, old_sink) in old.sinks.iter().enumerate() {
             if matched.iter().any(|(known, _)| *known == old_at) {
@@ -240,9 +259,9 @@ fn match_sinks(old: &Scenario, new: &Scenario) -> Matched {
 
 /// Compares where and how two sinks write.
 fn delivery(
-    cx: &mut Comparison<'_>,
-    (old_scenario, old): (&Scenario, &Sink),
-    (new_scenario, new): (&Scenario, &Sink),
+    cx: &mut FeatureComparison<'_>,
+    (old_scenario, old): (&ScenarioDef, &SinkTag),
+    (new_scenario, new): (&ScenarioDef, &SinkTag),
 ) {
     let (name, old_name) = (new.base_name(), old.base_name());
     let (old_options, mut new_options) = (
@@ -266,7 +285,7 @@ fn delivery(
     };
     // Without `name=`, the contract names the sink, so the name may change with the contract.
     let is_named =
-        |sink: &Sink| sink.args.text("name").is_some() || sink.args.text("contract").is_none();
+        |sink: &SinkTag| sink.args.text("name").is_some() || sink.args.text("contract").is_none();
     if old_target != new_target {
         let written = |target: &Option<String>| {
             target.as_ref().map_or_else(
@@ -288,7 +307,7 @@ fn delivery(
             format!("the sink `{old_name}` was renamed to `{name}`"),
         );
     }
-    let format = |sink: &Sink| match sink.args.text("type").unwrap_or_default() {
+    let format = |sink: &SinkTag| match sink.args.text("type").unwrap_or_default() {
         "kafka" => format!("kafka, {}", sink.args.text("format").unwrap_or("json")),
         other => other.to_owned(),
     };
@@ -302,7 +321,7 @@ fn delivery(
             ),
         );
     }
-    let mode = |sink: &Sink| sink.args.text("mode").unwrap_or("overwrite").to_owned();
+    let mode = |sink: &SinkTag| sink.args.text("mode").unwrap_or("overwrite").to_owned();
     match (&*mode(old), &*mode(new)) {
         (before, now) if before == now => {}
         ("overwrite", "append") => report(
@@ -329,7 +348,7 @@ fn delivery(
     }
 }
 
-fn contract(cx: &mut Comparison<'_>, old: &Sink, new: &Sink) {
+fn contract(cx: &mut FeatureComparison<'_>, old: &SinkTag, new: &SinkTag) {
     let (before, after) = (old.args.text("contract"), new.args.text("contract"));
     if before == after {
         return;
@@ -347,9 +366,9 @@ fn contract(cx: &mut Comparison<'_>, old: &Sink, new: &Sink) {
 }
 
 /// The step or source whose rows a sink gets.
-fn input_view(scenario: &Scenario, sink: &Sink) -> Option<String> {
+fn input_view(scenario: &ScenarioDef, sink: &SinkTag) -> Option<String> {
     match sink.after {
-        0 => scenario.sources.first().map(Source::view),
+        0 => scenario.sources.first().map(SourceTag::view),
         after => scenario
             .steps
             .get(after - 1)
@@ -359,35 +378,36 @@ fn input_view(scenario: &Scenario, sink: &Sink) -> Option<String> {
 
 /// The columns that the conditions of a sink can use.
 fn input_columns(
-    cx: &Comparison<'_>,
-    (old, old_sink): (&Scenario, &Sink),
-    (new, new_sink): (&Scenario, &Sink),
-) -> SqlContext {
+    cx: &FeatureComparison<'_>,
+    (old, old_sink): (&ScenarioDef, &SinkTag),
+    (new, new_sink): (&ScenarioDef, &SinkTag),
+) -> SqlSchemas {
     let schema = |plan, view: Option<String>| node(plan, &view?).map(|node| node.schema.clone());
     let (before, after) = (
         schema(cx.plans[0], input_view(old, old_sink)),
         schema(cx.plans[1], input_view(new, new_sink)),
     );
-    SqlContext {
+    SqlSchemas {
         before,
         after,
-        ..SqlContext::default()
+        ..SqlSchemas::default()
     }
 }
 
 /// Compares the rows that two sinks get.
 fn route(
-    cx: &mut Comparison<'_>,
-    (old, old_sink): (&Scenario, &Sink),
-    (new, new_sink): (&Scenario, &Sink),
+    cx: &mut FeatureComparison<'_>,
+    (old, old_sink): (&ScenarioDef, &SinkTag),
+    (new, new_sink): (&ScenarioDef, &SinkTag),
 ) {
     let (name, before, after) = (
         new_sink.base_name(),
         Some(old_sink.range),
         Some(new_sink.range),
     );
-    let is_last =
-        |scenario: &Scenario, sink: &Sink| sink.after > 0 && sink.after == scenario.steps.len();
+    let is_last = |scenario: &ScenarioDef, sink: &SinkTag| {
+        sink.after > 0 && sink.after == scenario.steps.len()
+    };
     let (old_view, new_view) = (input_view(old, old_sink), input_view(new, new_sink));
     if let (Some(from), Some(to)) = (&old_view, &new_view)
         && old_sink.route != SinkRoute::Invalid

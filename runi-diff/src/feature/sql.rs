@@ -4,7 +4,7 @@
 //! version. If no schema is known, only differences in layout, comments and keyword case are ignored.
 
 use super::matching::has_same_items;
-use runi_lang::ast::Action;
+use runi_lang::ast::StepAction;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
     Binding, Bindings, Relation, SqlEngine, common_relation, same_tokens, token_form,
@@ -12,11 +12,11 @@ use runi_model::sql::{
 use std::collections::BTreeMap;
 
 /// The views that a `select` can read, with their schemas.
-pub(super) type Views = Vec<(String, Schema)>;
+pub(super) type ViewSchemas = Vec<(String, Schema)>;
 
 /// The columns that an expression can use in the old and the new version, if known.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SqlContext {
+pub(super) struct SqlSchemas {
     pub(super) before: Option<Schema>,
     pub(super) after: Option<Schema>,
     pub(super) bindings: Bindings,
@@ -27,7 +27,7 @@ pub(super) fn relate(
     engine: &dyn SqlEngine,
     old: &str,
     new: &str,
-    context: &SqlContext,
+    context: &SqlSchemas,
 ) -> Relation {
     if same_tokens(old, new) {
         return Relation::Same;
@@ -47,14 +47,14 @@ pub(super) fn relate_queries(
     engine: &dyn SqlEngine,
     old: &str,
     new: &str,
-    [old_views, new_views]: &[Option<Views>; 2],
+    [old_views, new_views]: &[Option<ViewSchemas>; 2],
     bindings: &Bindings,
     renamed: &BTreeMap<String, String>,
 ) -> Relation {
     if same_tokens(old, new) && !has_renamed_view(old, renamed) {
         return Relation::Same;
     }
-    let relate = |old_views: &Views, new_views: &Views| {
+    let relate = |old_views: &ViewSchemas, new_views: &ViewSchemas| {
         let old = engine
             .canonical_query(old, old_views, bindings)?
             .with_views_renamed(renamed);
@@ -78,11 +78,11 @@ pub(super) fn relate_queries(
             .map_or(name, |(old, _)| old)
             .clone()
     };
-    let old_views_renamed: Views = old_views
+    let old_views_renamed: ViewSchemas = old_views
         .iter()
         .map(|(name, schema)| (new_name(name), schema.clone()))
         .collect();
-    let new_views_renamed: Views = new_views
+    let new_views_renamed: ViewSchemas = new_views
         .iter()
         .map(|(name, schema)| (old_name(name), schema.clone()))
         .collect();
@@ -100,7 +100,7 @@ pub(super) fn changed_columns(
     engine: &dyn SqlEngine,
     old: &str,
     new: &str,
-    [old_views, new_views]: &[Option<Views>; 2],
+    [old_views, new_views]: &[Option<ViewSchemas>; 2],
     bindings: &Bindings,
     renamed: &BTreeMap<String, String>,
 ) -> Vec<String> {
@@ -133,7 +133,7 @@ pub(super) fn relate_all(
     engine: &dyn SqlEngine,
     old: &[String],
     new: &[String],
-    context: &SqlContext,
+    context: &SqlSchemas,
 ) -> Relation {
     if has_same_items(new, old, |new, old| {
         relate(engine, old, new, context) == Relation::Same
@@ -179,7 +179,7 @@ fn none_can_fail(
     engine: &dyn SqlEngine,
     old: &[String],
     new: &[String],
-    context: &SqlContext,
+    context: &SqlSchemas,
 ) -> bool {
     let schemas: Vec<&Schema> = [&context.before, &context.after]
         .into_iter()
@@ -200,7 +200,7 @@ fn none_can_fail(
 pub(super) fn schema_after(
     engine: &dyn SqlEngine,
     schema: &Schema,
-    action: &Action,
+    action: &StepAction,
     bindings: &Bindings,
 ) -> Option<Schema> {
     let column_name = |name: &str| match name.strip_prefix('$') {
@@ -212,7 +212,7 @@ pub(super) fn schema_after(
     };
     let mut columns = schema.columns.clone();
     match action {
-        Action::Assign(assignments) => {
+        StepAction::Assign(assignments) => {
             for (target, sql) in assignments {
                 let typed = engine.expr(&sql.text, schema, bindings).ok()?;
                 let name = column_name(&target.value)?;
@@ -227,7 +227,7 @@ pub(super) fn schema_after(
                 }
             }
         }
-        Action::Rename(pairs) => {
+        StepAction::Rename(pairs) => {
             for column in &mut columns {
                 for (from, to) in pairs {
                     if column.name == column_name(&from.value)? {
@@ -237,14 +237,14 @@ pub(super) fn schema_after(
                 }
             }
         }
-        Action::DropColumns(dropped) => {
+        StepAction::DropColumns(dropped) => {
             let dropped: Vec<String> = dropped
                 .iter()
                 .map(|column| column_name(&column.value))
                 .collect::<Option<_>>()?;
             columns.retain(|column| !dropped.contains(&column.name));
         }
-        Action::KeepColumns(names) => {
+        StepAction::KeepColumns(names) => {
             let names: Vec<String> = names
                 .iter()
                 .map(|column| column_name(&column.value))
@@ -254,8 +254,8 @@ pub(super) fn schema_after(
                 .filter_map(|name| schema.get(name).cloned())
                 .collect();
         }
-        Action::DropWhere(_) | Action::KeepWhere(_) => {}
-        Action::Query(_) | Action::Broken => return None,
+        StepAction::DropWhere(_) | StepAction::KeepWhere(_) => {}
+        StepAction::Query(_) | StepAction::Broken => return None,
     }
     Some(Schema { columns })
 }

@@ -2,8 +2,10 @@
 
 use super::arguments::{changed_arguments, named_arguments};
 use super::matching::take_first;
-use super::{Comparison, golden_mode, shorten};
-use runi_lang::ast::{Examples, Golden, Scenario, Synthetic, Table, TitledSql};
+use super::{FeatureComparison, golden_mode, shorten};
+use runi_lang::ast::{
+    ExampleTable, ExamplesBlock, GoldenTag, ScenarioDef, SyntheticTag, TitledSql,
+};
 use runi_model::compatibility::rules::{
     V011, V012, V013, V014, V015, V018, V019, V020, V021, V022, V023, V024, V025,
 };
@@ -12,7 +14,7 @@ use runi_model::scalar::Percent;
 use runi_model::sql::token_form;
 use std::collections::BTreeMap;
 
-pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     thresholds(cx, old, new);
     assertions(cx, &old.asserts, &new.asserts);
     alerts(cx, old, new);
@@ -23,17 +25,17 @@ pub(super) fn compare(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
 
 /// The strictest thresholds of all tags for one source.
 #[derive(Debug, Default)]
-struct Thresholds {
+struct QualityThresholds {
     max_invalid: Option<(Percent, TextRange)>,
     min_rows: Option<(u64, TextRange)>,
 }
 
 /// Thresholds by source. The empty key applies to all sources.
 fn thresholds_by_source(
-    scenario: &Scenario,
+    scenario: &ScenarioDef,
     new_name: impl Fn(&str) -> String,
-) -> BTreeMap<String, Thresholds> {
-    let mut found: BTreeMap<String, Thresholds> = BTreeMap::new();
+) -> BTreeMap<String, QualityThresholds> {
+    let mut found: BTreeMap<String, QualityThresholds> = BTreeMap::new();
     for quality in &scenario.quality {
         let source = quality
             .of
@@ -58,10 +60,10 @@ fn thresholds_by_source(
     found
 }
 
-fn thresholds(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+fn thresholds(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let old = thresholds_by_source(old, |source| cx.new_name(source));
     let new = thresholds_by_source(new, str::to_owned);
-    let none = Thresholds::default();
+    let none = QualityThresholds::default();
     for source in old
         .keys()
         .chain(new.keys().filter(|source| !old.contains_key(*source)))
@@ -90,7 +92,7 @@ fn thresholds(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
 }
 
 fn threshold<T: Copy + PartialEq + std::fmt::Display>(
-    cx: &mut Comparison<'_>,
+    cx: &mut FeatureComparison<'_>,
     source: &str,
     name: &str,
     before: Option<(T, TextRange)>,
@@ -120,7 +122,7 @@ fn threshold<T: Copy + PartialEq + std::fmt::Display>(
     );
 }
 
-fn assertions(cx: &mut Comparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
+fn assertions(cx: &mut FeatureComparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
     // The tokens of an old assertion, with the new names of views.
     let renamed_form = |sql: &str| {
         token_form(sql)
@@ -165,8 +167,8 @@ fn assertions(cx: &mut Comparison<'_>, old: &[TitledSql], new: &[TitledSql]) {
     }
 }
 
-fn alerts(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
-    let alerts = |scenario: &Scenario| -> BTreeMap<(String, String), TextRange> {
+fn alerts(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
+    let alerts = |scenario: &ScenarioDef| -> BTreeMap<(String, String), TextRange> {
         scenario
             .alerts
             .iter()
@@ -200,9 +202,9 @@ fn alerts(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
 }
 
 /// Compares goldens. They are matched by their arguments, then by output, then by sink.
-fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
-    let mut added: Vec<&Golden> = new.iter().collect();
-    let mut unmatched: Vec<&Golden> = old.iter().collect();
+fn goldens(cx: &mut FeatureComparison<'_>, old: &[GoldenTag], new: &[GoldenTag]) {
+    let mut added: Vec<&GoldenTag> = new.iter().collect();
+    let mut unmatched: Vec<&GoldenTag> = old.iter().collect();
     unmatched.retain(|golden| {
         take_first(&mut added, |other| {
             golden_mode::arguments(other) == golden_mode::arguments(golden)
@@ -259,9 +261,9 @@ fn goldens(cx: &mut Comparison<'_>, old: &[Golden], new: &[Golden]) {
 }
 
 /// `@synthetic` is a test, and the input of each golden that names none.
-fn synthetic(cx: &mut Comparison<'_>, old: &Scenario, new: &Scenario) {
+fn synthetic(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     let (before, after) = (old.synthetic.as_ref(), new.synthetic.as_ref());
-    let shown = |tag: &Synthetic| format!("`@synthetic(rows={}, seed={})`", tag.rows, tag.seed);
+    let shown = |tag: &SyntheticTag| format!("`@synthetic(rows={}, seed={})`", tag.rows, tag.seed);
     let has_readers = || {
         old.goldens
             .iter()
@@ -304,8 +306,8 @@ struct TableContent {
 }
 
 impl ExampleContent {
-    fn new(examples: &Examples) -> Self {
-        let table = |table: &Table| TableContent {
+    fn new(examples: &ExamplesBlock) -> Self {
+        let table = |table: &ExampleTable| TableContent {
             name: table.name.as_ref().map(|name| name.value.clone()),
             header: table.header.iter().map(|name| name.value.clone()).collect(),
             rows: table
@@ -323,7 +325,11 @@ impl ExampleContent {
 }
 
 /// Compares examples by title. Their layout is ignored.
-pub(super) fn examples(cx: &mut Comparison<'_>, old: &[Examples], new: &[Examples]) {
+pub(super) fn examples(
+    cx: &mut FeatureComparison<'_>,
+    old: &[ExamplesBlock],
+    new: &[ExamplesBlock],
+) {
     for example in old {
         let title = &example.title.value;
         match new.iter().find(|other| other.title.value == *title) {

@@ -5,7 +5,7 @@ use super::error::GitError;
 use super::odb::Oid;
 use super::repository::Repository;
 use super::revision::Commit;
-use super::walk::{SkippedEntry, Snapshot, Walk};
+use super::walk::{SkippedEntry, TreeDiffWalk, TreeSnapshot};
 use runi_lang::workspace::files::Scope;
 use runi_lang::workspace::manifest;
 use runi_model::diagnostic::Diagnostic;
@@ -93,7 +93,7 @@ impl Repository {
     }
 
     /// `None` for the working copy.
-    fn snapshot(&self, dirs: &DirReader, side: &GitSide) -> Result<Option<Snapshot>, GitError> {
+    fn snapshot(&self, dirs: &DirReader, side: &GitSide) -> Result<Option<TreeSnapshot>, GitError> {
         Ok(match side {
             GitSide::Commit(commit) => Some(self.commit_snapshot(commit)),
             GitSide::Index => Some(self.index_snapshot(dirs)?),
@@ -105,7 +105,7 @@ impl Repository {
     fn blob_ids(
         &self,
         dirs: &DirReader,
-        side: Option<Snapshot>,
+        side: Option<TreeSnapshot>,
         scope: &Scope,
     ) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
         side.map_or_else(
@@ -118,10 +118,10 @@ impl Repository {
 /// The workspace files of a tree and `Runi.toml`, and diagnostics for files that are not read.
 pub(super) fn snapshot_ids(
     dirs: &DirReader,
-    side: &Snapshot,
+    side: &TreeSnapshot,
     scope: &Scope,
 ) -> Result<(BlobIds, Vec<Diagnostic>), GitError> {
-    let (files, skipped) = diff_snapshots(dirs, [&Snapshot::EMPTY, side], [scope, scope])?;
+    let (files, skipped) = diff_snapshots(dirs, [&TreeSnapshot::EMPTY, side], [scope, scope])?;
     Ok((
         files
             .into_iter()
@@ -134,7 +134,7 @@ pub(super) fn snapshot_ids(
 /// The files that differ between two trees, sorted by path.
 fn diff_snapshots(
     dirs: &DirReader,
-    sides: [&Snapshot; 2],
+    sides: [&TreeSnapshot; 2],
     scopes: [&Scope; 2],
 ) -> Result<(Vec<ChangedFile>, Vec<Diagnostic>), GitError> {
     let mut changed = Vec::new();
@@ -153,7 +153,7 @@ fn diff_snapshots(
     if manifests[0] != manifests[1] {
         add(manifest::FILE, manifests);
     }
-    let skipped = Walk::run(dirs, sides, scopes, |path, _, ids| {
+    let skipped = TreeDiffWalk::run(dirs, sides, scopes, |path, _, ids| {
         add(path, ids);
         ControlFlow::Continue(())
     })?;

@@ -20,11 +20,11 @@ const MAX_SIZE: u64 = 3 * 1024 * 1024;
 pub struct CodeOwners {
     /// The workspace's directory in the repository.
     prefix: String,
-    rules: Vec<Rule>,
+    rules: Vec<CodeOwnersRule>,
 }
 
 #[derive(Debug, Clone)]
-struct Rule {
+struct CodeOwnersRule {
     /// Match the path itself and, if it may be a directory, everything below it.
     matchers: Vec<GlobSet>,
     owners: Vec<String>,
@@ -39,7 +39,7 @@ impl CodeOwners {
             rules: text
                 .trim_start_matches('\u{feff}')
                 .lines()
-                .filter_map(Rule::parse)
+                .filter_map(CodeOwnersRule::parse)
                 .collect(),
         }
     }
@@ -89,7 +89,7 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-impl Rule {
+impl CodeOwnersRule {
     /// `None` for an empty or invalid line.
     fn parse(line: &str) -> Option<Self> {
         let mut words = words(line).into_iter();

@@ -22,7 +22,7 @@ pub(super) const MAX_ENTRIES: usize = 1_000_000;
 pub(super) enum DirRef {
     Object(gix::ObjectId),
     /// A directory of the index, which has no tree object.
-    Memory(Arc<Dir>),
+    Memory(Arc<GitDir>),
 }
 
 impl DirRef {
@@ -66,14 +66,14 @@ impl TreeEntry {
 
 /// A decoded directory.
 #[derive(Debug, Default)]
-pub(super) struct Dir {
+pub(super) struct GitDir {
     /// Sorted by the bytes of the names.
     pub(super) entries: Vec<(Box<str>, TreeEntry)>,
     /// Entries with invalid names. The names are escaped.
     pub(super) invalid: Vec<(String, TreeEntry)>,
 }
 
-impl Dir {
+impl GitDir {
     /// Rejects duplicate names, because they could show different files to different tools.
     pub(super) fn new(
         mut entries: Vec<(Box<str>, TreeEntry)>,
@@ -157,13 +157,13 @@ const TREE_CACHE_SIZE: usize = 64 * 1024 * 1024;
 const RULE_CACHE_SIZE: usize = 10_000;
 
 /// A cache that is cleared completely when it exceeds its limit.
-struct Cache<K, V> {
+struct BoundedCache<K, V> {
     values: FxHashMap<K, V>,
     size: usize,
     max_size: usize,
 }
 
-impl<K: Eq + Hash, V: Clone> Cache<K, V> {
+impl<K: Eq + Hash, V: Clone> BoundedCache<K, V> {
     fn new(max_size: usize) -> Mutex<Self> {
         Mutex::new(Self {
             values: FxHashMap::default(),
@@ -191,10 +191,10 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
 pub(super) struct DirReader {
     pub(super) odb: Arc<Odb>,
     hash: gix::hash::Kind,
-    bytes: Mutex<Cache<gix::ObjectId, Arc<Vec<u8>>>>,
-    decoded: Mutex<Cache<gix::ObjectId, Arc<Dir>>>,
+    bytes: Mutex<BoundedCache<gix::ObjectId, Arc<Vec<u8>>>>,
+    decoded: Mutex<BoundedCache<gix::ObjectId, Arc<GitDir>>>,
     /// Parsed ignore files, by directory and blob id.
-    ignore_rules: Mutex<Cache<(String, gix::ObjectId), Arc<Gitignore>>>,
+    ignore_rules: Mutex<BoundedCache<(String, gix::ObjectId), Arc<Gitignore>>>,
     exclude_rules: OnceLock<Option<Arc<Gitignore>>>,
 }
 
@@ -209,9 +209,9 @@ impl DirReader {
         Self {
             hash: odb.hash(),
             odb,
-            bytes: Cache::new(TREE_CACHE_SIZE),
-            decoded: Cache::new(DIR_CACHE_SIZE),
-            ignore_rules: Cache::new(RULE_CACHE_SIZE),
+            bytes: BoundedCache::new(TREE_CACHE_SIZE),
+            decoded: BoundedCache::new(DIR_CACHE_SIZE),
+            ignore_rules: BoundedCache::new(RULE_CACHE_SIZE),
             exclude_rules: OnceLock::new(),
         }
     }
@@ -220,24 +220,24 @@ impl DirReader {
         if id.is_empty_tree() {
             return Ok(Arc::default());
         }
-        if let Some(bytes) = Cache::get(&self.bytes, &id) {
+        if let Some(bytes) = BoundedCache::get(&self.bytes, &id) {
             return Ok(bytes);
         }
         let bytes = Arc::new(self.odb.bytes(id, Kind::Tree)?);
-        Cache::insert(&self.bytes, id, Arc::clone(&bytes), bytes.len());
+        BoundedCache::insert(&self.bytes, id, Arc::clone(&bytes), bytes.len());
         Ok(bytes)
     }
 
-    pub(super) fn read(&self, dir: &DirRef) -> Result<Arc<Dir>, GitError> {
+    pub(super) fn read(&self, dir: &DirRef) -> Result<Arc<GitDir>, GitError> {
         let id = match dir {
             DirRef::Memory(dir) => return Ok(Arc::clone(dir)),
             DirRef::Object(id) => *id,
         };
-        if let Some(dir) = Cache::get(&self.decoded, &id) {
+        if let Some(dir) = BoundedCache::get(&self.decoded, &id) {
             return Ok(dir);
         }
-        let dir = Arc::new(Dir::decode(&self.bytes(id)?, id)?);
-        Cache::insert(&self.decoded, id, Arc::clone(&dir), dir.entries.len());
+        let dir = Arc::new(GitDir::decode(&self.bytes(id)?, id)?);
+        BoundedCache::insert(&self.decoded, id, Arc::clone(&dir), dir.entries.len());
         Ok(dir)
     }
 
@@ -311,11 +311,11 @@ impl DirReader {
         id: gix::ObjectId,
     ) -> Result<Arc<Gitignore>, GitError> {
         let key = (path.to_owned(), id);
-        if let Some(rules) = Cache::get(&self.ignore_rules, &key) {
+        if let Some(rules) = BoundedCache::get(&self.ignore_rules, &key) {
             return Ok(rules);
         }
         let rules = Arc::new(ignored::parse(&self.odb.bytes(id, Kind::Blob)?, path));
-        Cache::insert(&self.ignore_rules, key, Arc::clone(&rules), 1);
+        BoundedCache::insert(&self.ignore_rules, key, Arc::clone(&rules), 1);
         Ok(rules)
     }
 
@@ -348,7 +348,7 @@ impl DirReader {
 }
 
 /// The entries that differ between two decoded directories.
-fn diff_decoded(old: &Dir, new: &Dir) -> Vec<EntryDiff> {
+fn diff_decoded(old: &GitDir, new: &GitDir) -> Vec<EntryDiff> {
     let (mut old_entries, mut new_entries) =
         (old.entries.iter().peekable(), new.entries.iter().peekable());
     let mut differences = Vec::new();
@@ -391,11 +391,11 @@ fn diff_decoded(old: &Dir, new: &Dir) -> Vec<EntryDiff> {
 
 /// Limits the number of entries and the depth of a walk.
 #[derive(Debug, Default)]
-pub(super) struct Budget {
+pub(super) struct WalkBudget {
     entries: usize,
 }
 
-impl Budget {
+impl WalkBudget {
     pub(super) fn spend(&mut self, entries: usize, depth: usize) -> Result<(), GitError> {
         self.entries = self.entries.saturating_add(entries);
         if self.entries > MAX_ENTRIES {

@@ -1,10 +1,10 @@
 //! Builds directories from the entries of the index.
 
-use super::dir::{Dir, DirReader, DirRef, TreeEntry, valid_name};
+use super::dir::{DirReader, DirRef, GitDir, TreeEntry, valid_name};
 use super::error::GitError;
 use super::odb::damaged;
 use super::repository::Repository;
-use super::walk::{Snapshot, join};
+use super::walk::{TreeSnapshot, join};
 use gix::index::entry::{Flags, Mode, Stage};
 use runi_lang::workspace::files::Role;
 use runi_lang::workspace::manifest;
@@ -46,20 +46,20 @@ impl DirBuilder {
         }
     }
 
-    fn build(self) -> Result<Dir, GitError> {
+    fn build(self) -> Result<GitDir, GitError> {
         let mut entries: Vec<(Box<str>, TreeEntry)> = self.files.into_iter().collect();
         for (name, dir) in self.dirs {
             entries.push((name, TreeEntry::Dir(DirRef::Memory(Arc::new(dir.build()?)))));
         }
-        Dir::new(entries, self.invalid)
+        GitDir::new(entries, self.invalid)
     }
 }
 
 impl Repository {
     /// The index as a tree. An unmerged workspace file is an error. For other unmerged files, our version is used.
-    pub(super) fn index_snapshot(&self, dirs: &DirReader) -> Result<Snapshot, GitError> {
+    pub(super) fn index_snapshot(&self, dirs: &DirReader) -> Result<TreeSnapshot, GitError> {
         let Some(index) = self.read_index()? else {
-            return Ok(Snapshot {
+            return Ok(TreeSnapshot {
                 top: None,
                 prefix: self.prefix.clone(),
             });
@@ -103,7 +103,7 @@ impl Repository {
         if !unmerged.is_empty() {
             return Err(GitError::Unmerged { paths: unmerged });
         }
-        let snapshot = Snapshot {
+        let snapshot = TreeSnapshot {
             top: Some(DirRef::Memory(Arc::new(top.build()?))),
             prefix: self.prefix.clone(),
         };
@@ -116,7 +116,7 @@ impl Repository {
     pub(super) fn sparse_snapshot(
         &self,
         index: &gix::index::File,
-    ) -> Result<Option<Snapshot>, GitError> {
+    ) -> Result<Option<TreeSnapshot>, GitError> {
         let mut sparse_dirs = index
             .entries()
             .iter()
@@ -133,7 +133,7 @@ impl Repository {
                 TreeEntry::Dir(DirRef::Object(entry.id)),
             );
         }
-        Ok(Some(Snapshot {
+        Ok(Some(TreeSnapshot {
             top: Some(DirRef::Memory(Arc::new(top.build()?))),
             prefix: self.prefix.clone(),
         }))

@@ -5,7 +5,7 @@ use super::error::GitError;
 use super::odb::{Oid, unreadable};
 use super::repository::Repository;
 use super::revision::Commit;
-use super::walk::{Snapshot, Walk};
+use super::walk::{TreeDiffWalk, TreeSnapshot};
 use runi_lang::workspace::files::Scope;
 use runi_lang::workspace::manifest;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -37,7 +37,7 @@ pub struct LogEntry {
 /// merge is listed if its version differs from those of all parents. Commits are sorted by time. Trees are compared by id, so commits that
 /// did not change the subject are cheap.
 #[derive(Debug)]
-pub struct Log {
+pub struct CommitLog {
     repository: Repository,
     dirs: DirReader,
     subject: Subject,
@@ -74,7 +74,7 @@ impl Repository {
     ///
     /// # Errors
     /// If the repository's list of shallow commits cannot be read.
-    pub fn log(&self, from: &Commit, subject: Subject) -> Result<Log, GitError> {
+    pub fn log(&self, from: &Commit, subject: Subject) -> Result<CommitLog, GitError> {
         let shallow_boundaries = self
             .odb
             .with(|repo| repo.shallow_commits())
@@ -92,7 +92,7 @@ impl Repository {
                 .collect(),
             Subject::Paths(paths) => paths.iter().map(parent).collect(),
         };
-        let mut log = Log {
+        let mut log = CommitLog {
             repository: self.clone(),
             dirs: DirReader::new(Arc::clone(&self.odb)),
             subject,
@@ -111,7 +111,7 @@ impl Repository {
     }
 }
 
-impl Log {
+impl CommitLog {
     fn push(&mut self, commit: Commit) {
         if self.queued.insert(commit.id) {
             self.queue
@@ -211,12 +211,12 @@ impl Log {
                 None => Ok(new.iter().all(Option::is_none)),
             };
         };
-        let snapshot = |tree: Option<gix::ObjectId>| Snapshot {
+        let snapshot = |tree: Option<gix::ObjectId>| TreeSnapshot {
             top: tree.map(DirRef::Object),
             prefix: self.repository.prefix.clone(),
         };
         let (before, after) = (snapshot(before), snapshot(Some(after)));
-        let manifest = |snapshot: &Snapshot| {
+        let manifest = |snapshot: &TreeSnapshot| {
             snapshot
                 .top
                 .as_ref()
@@ -230,7 +230,7 @@ impl Log {
             is_same = false;
             ControlFlow::Break(())
         };
-        Walk::run(&self.dirs, [&before, &after], [scope, scope], visit)?;
+        TreeDiffWalk::run(&self.dirs, [&before, &after], [scope, scope], visit)?;
         Ok(is_same)
     }
 
@@ -275,7 +275,7 @@ impl Log {
     }
 }
 
-impl Iterator for Log {
+impl Iterator for CommitLog {
     type Item = Result<LogEntry, GitError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -19,7 +19,7 @@ pub struct Repository {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Head {
+pub enum GitHead {
     Branch {
         name: String,
         commit: Commit,
@@ -31,7 +31,7 @@ pub enum Head {
     },
 }
 
-impl Head {
+impl GitHead {
     #[must_use]
     pub fn commit(&self) -> Option<&Commit> {
         match self {
@@ -161,12 +161,12 @@ impl Repository {
 
     /// # Errors
     /// If `HEAD` cannot be read or does not point to a commit.
-    pub fn head(&self) -> Result<Head, GitError> {
+    pub fn head(&self) -> Result<GitHead, GitError> {
         self.odb.with(|repo| {
             let head = repo.head().map_err(|error| unreadable(&error))?;
             let name = head.referent_name().map(|name| name.shorten().to_string());
             if head.is_unborn() {
-                return Ok(Head::Unborn {
+                return Ok(GitHead::Unborn {
                     branch: name.unwrap_or_default(),
                 });
             }
@@ -175,8 +175,8 @@ impl Repository {
             })?;
             let commit = read_commit(repo, id.detach(), "HEAD")?;
             Ok(match name {
-                Some(name) => Head::Branch { name, commit },
-                None => Head::Detached(commit),
+                Some(name) => GitHead::Branch { name, commit },
+                None => GitHead::Detached(commit),
             })
         })
     }
@@ -185,8 +185,8 @@ impl Repository {
     /// As [`Self::head`], and if the branch has no commits yet.
     pub fn head_commit(&self) -> Result<Commit, GitError> {
         match self.head()? {
-            Head::Branch { commit, .. } | Head::Detached(commit) => Ok(commit),
-            Head::Unborn { branch } => Err(GitError::Unborn { branch }),
+            GitHead::Branch { commit, .. } | GitHead::Detached(commit) => Ok(commit),
+            GitHead::Unborn { branch } => Err(GitError::Unborn { branch }),
         }
     }
 

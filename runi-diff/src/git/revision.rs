@@ -2,7 +2,7 @@
 
 use super::error::GitError;
 use super::odb::{Oid, damaged, missing, unreadable};
-use super::repository::{Head, Repository};
+use super::repository::{GitHead, Repository};
 use gix::objs::Kind;
 use gix::revision::Spec;
 use gix::revision::spec::parse;
@@ -26,7 +26,7 @@ pub struct Commit {
 
 /// Two sides to compare, from a text such as `A..B`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Range {
+pub struct RevisionRange {
     pub base: Commit,
     /// `A`, or `merge-base of A and B`.
     pub base_name: String,
@@ -119,7 +119,7 @@ impl Repository {
     ///
     /// # Errors
     /// As [`Self::resolve`] and [`Self::merge_base`].
-    pub fn range(&self, text: &str) -> Result<Range, GitError> {
+    pub fn range(&self, text: &str) -> Result<RevisionRange, GitError> {
         let side = |name: &str| {
             if name.is_empty() {
                 "HEAD".to_owned()
@@ -128,7 +128,7 @@ impl Repository {
             }
         };
         let Some((before, after, is_symmetric)) = split_range(text) else {
-            return Ok(Range {
+            return Ok(RevisionRange {
                 base: self.resolve(text)?,
                 base_name: text.to_owned(),
                 head: None,
@@ -140,14 +140,14 @@ impl Repository {
         if is_symmetric {
             let common = self.merge_base(&base, &head)?;
             let base_name = format!("merge-base of {base_name} and {head_name}");
-            return Ok(Range {
+            return Ok(RevisionRange {
                 base: common,
                 base_name,
                 head: Some(head),
                 head_name: Some(head_name),
             });
         }
-        Ok(Range {
+        Ok(RevisionRange {
             base,
             base_name,
             head: Some(head),
@@ -163,7 +163,7 @@ impl Repository {
     /// # Errors
     /// If none of them exists.
     pub fn default_branch(&self) -> Result<DefaultBranch, GitError> {
-        if let Head::Unborn { branch } = self.head()? {
+        if let GitHead::Unborn { branch } = self.head()? {
             let has_names = self.odb.with(|repo| !reference_names(repo).is_empty());
             if !has_names {
                 return Err(GitError::Unborn { branch });

@@ -10,7 +10,7 @@ use std::cmp::Ordering;
 
 /// A tag that points to a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tag {
+pub struct GitTag {
     /// Without `refs/tags/`.
     pub name: String,
     /// Nested tags are resolved.
@@ -93,7 +93,7 @@ impl Repository {
     ///
     /// # Errors
     /// If the references cannot be read.
-    pub fn tags(&self) -> Result<Vec<Tag>, GitError> {
+    pub fn tags(&self) -> Result<Vec<GitTag>, GitError> {
         self.odb.with(|repo| {
             let platform = repo.references().map_err(|error| unreadable(&error))?;
             let mut tags = Vec::new();
@@ -111,7 +111,7 @@ impl Repository {
                     .is_ok_and(|header| header.kind() == Kind::Commit)
                 {
                     let version = TagVersion::parse(&name);
-                    tags.push(Tag {
+                    tags.push(GitTag {
                         name,
                         commit: Oid(id.detach()),
                         version,
@@ -133,7 +133,7 @@ impl Repository {
     ///
     /// # Errors
     /// As [`Self::tags`].
-    pub fn newest_version(&self, commit: &Commit) -> Result<Option<Tag>, GitError> {
+    pub fn newest_version(&self, commit: &Commit) -> Result<Option<GitTag>, GitError> {
         for tag in self
             .tags()?
             .into_iter()

@@ -5,7 +5,7 @@ use super::error::GitError;
 use super::odb::Odb;
 use super::repository::Repository;
 use super::revision::Commit;
-use super::walk::{SkippedEntry, Snapshot, Walk};
+use super::walk::{SkippedEntry, TreeDiffWalk, TreeSnapshot};
 use gix::objs::Kind;
 use rayon::prelude::*;
 use runi_lang::syntax::MAX_BYTES;
@@ -25,7 +25,7 @@ const LFS_POINTER_PREFIX: &[u8] = b"version https://git-lfs.github.com/spec/";
 #[derive(Debug)]
 pub struct GitTree {
     pub(super) dirs: Arc<DirReader>,
-    pub(super) snapshot: Snapshot,
+    pub(super) snapshot: TreeSnapshot,
     /// The entries that the last listing found but did not read.
     skipped: Mutex<Vec<SkippedEntry>>,
 }
@@ -60,8 +60,8 @@ impl Repository {
         })
     }
 
-    pub(super) fn commit_snapshot(&self, commit: &Commit) -> Snapshot {
-        Snapshot {
+    pub(super) fn commit_snapshot(&self, commit: &Commit) -> TreeSnapshot {
+        TreeSnapshot {
             top: Some(DirRef::Object(commit.tree)),
             prefix: self.prefix.clone(),
         }
@@ -103,7 +103,7 @@ impl GitTree {
     /// Another workspace in the same commit or index. `directory` is relative to the repository's root.
     #[must_use]
     pub fn other_workspace(&self, directory: &str) -> Self {
-        let snapshot = Snapshot {
+        let snapshot = TreeSnapshot {
             top: self.snapshot.top.clone(),
             prefix: directory.to_owned(),
         };
@@ -121,9 +121,9 @@ impl GitTree {
             found.extend(id.map(|id| (Arc::<str>::from(path), role, id)));
             ControlFlow::Continue(())
         };
-        let skipped = Walk::run(
+        let skipped = TreeDiffWalk::run(
             &self.dirs,
-            [&Snapshot::EMPTY, &self.snapshot],
+            [&TreeSnapshot::EMPTY, &self.snapshot],
             [scope, scope],
             visit,
         )

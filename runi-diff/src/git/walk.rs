@@ -1,6 +1,6 @@
 //! Compares two trees down to the workspace files that differ. Subtrees with the same id are never opened.
 
-use super::dir::{Budget, DirReader, DirRef, TreeEntry};
+use super::dir::{DirReader, DirRef, TreeEntry, WalkBudget};
 use super::error::GitError;
 use super::ignored::{IgnoreFileIds, ignore_file_ids, rules};
 use super::tree_object::EntryDiff;
@@ -43,7 +43,7 @@ impl SkippedEntry {
 
 /// A tree of the whole repository, and the workspace's directory in it.
 #[derive(Debug, Clone)]
-pub(super) struct Snapshot {
+pub(super) struct TreeSnapshot {
     /// The repository's root directory. `None` is an empty tree.
     pub(super) top: Option<DirRef>,
     /// The workspace's directory.
@@ -59,7 +59,7 @@ pub(super) fn join(dir: &str, name: &str) -> String {
     }
 }
 
-impl Snapshot {
+impl TreeSnapshot {
     pub(super) const EMPTY: Self = Self {
         top: None,
         prefix: String::new(),
@@ -133,31 +133,31 @@ struct DirWithRules {
 }
 
 /// Called for each file that differs, with its path and its old and new blob id. The result decides whether to continue.
-pub(super) trait Visit:
+pub(super) trait ChangeVisitor:
     FnMut(&str, Role, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>
 {
 }
 
-impl<F: FnMut(&str, Role, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>> Visit for F {}
+impl<F: FnMut(&str, Role, [Option<gix::ObjectId>; 2]) -> ControlFlow<()>> ChangeVisitor for F {}
 
 /// A comparison of two snapshots. Each side has its own scope, because `Runi.toml` may differ.
-pub(super) struct Walk<'w, F> {
+pub(super) struct TreeDiffWalk<'w, F> {
     dirs: &'w DirReader,
     prefix: &'w str,
     scopes: [&'w Scope; 2],
     /// Whether the scopes are equal, so that equal subtrees can be skipped.
     same_scope: bool,
-    budget: Budget,
+    budget: WalkBudget,
     visit: F,
     is_stopped: bool,
     skipped: Vec<SkippedEntry>,
 }
 
-impl<'w, F: Visit> Walk<'w, F> {
+impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
     /// Visits every workspace file that differs, except `Runi.toml`. Returns the entries of the new side that are not read.
     pub(super) fn run(
         dirs: &'w DirReader,
-        sides: [&'w Snapshot; 2],
+        sides: [&'w TreeSnapshot; 2],
         scopes: [&'w Scope; 2],
         visit: F,
     ) -> Result<Vec<SkippedEntry>, GitError> {
@@ -177,7 +177,7 @@ impl<'w, F: Visit> Walk<'w, F> {
             prefix,
             scopes,
             same_scope,
-            budget: Budget::default(),
+            budget: WalkBudget::default(),
             visit,
             is_stopped: false,
             skipped: Vec::new(),
@@ -193,7 +193,7 @@ impl<'w, F: Visit> Walk<'w, F> {
         Ok(walk.skipped)
     }
 
-    fn root(&mut self, [old, new]: [&Snapshot; 2], root: &str) -> Result<(), GitError> {
+    fn root(&mut self, [old, new]: [&TreeSnapshot; 2], root: &str) -> Result<(), GitError> {
         let path = join(self.prefix, root);
         let found = [
             old.find_with_rules(self.dirs, &path)?,

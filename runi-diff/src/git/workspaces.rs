@@ -10,7 +10,7 @@ use super::repository::Repository;
 use super::tree::GitTree;
 use super::walk::join;
 use rayon::prelude::*;
-use runi_lang::workspace::directory::{Directory, File, Listing};
+use runi_lang::workspace::directory::{DirectoryFile, DirectoryListing, WorkspaceDirectory};
 use runi_lang::workspace::files::{MAX_DEPTH, has_unsafe_characters};
 use runi_lang::workspace::ignored::IgnoreRules;
 use runi_lang::workspace::manifest;
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Workspaces {
+pub struct DiscoveredWorkspaces {
     /// Relative to the repository's root, with `/`. The root itself is an empty string.
     pub directories: BTreeSet<String>,
     /// Whether some directories were skipped because they cannot be read, are nested too deeply, or are too many.
@@ -31,8 +31,8 @@ pub struct Workspaces {
 impl GitTree {
     /// All workspaces of the repository in this commit or in the index.
     #[must_use]
-    pub fn workspaces(&self) -> Workspaces {
-        let mut found = Workspaces::default();
+    pub fn workspaces(&self) -> DiscoveredWorkspaces {
+        let mut found = DiscoveredWorkspaces::default();
         let Some(top) = &self.snapshot.top else {
             return found;
         };
@@ -101,11 +101,11 @@ impl Repository {
 
     /// All workspaces of the working copy, including untracked ones. Empty for a bare repository.
     #[must_use]
-    pub fn workspaces(&self) -> Workspaces {
-        let Some(Ok(top)) = self.top().map(|top| Directory::open(&top)) else {
-            return Workspaces::default();
+    pub fn workspaces(&self) -> DiscoveredWorkspaces {
+        let Some(Ok(top)) = self.top().map(|top| WorkspaceDirectory::open(&top)) else {
+            return DiscoveredWorkspaces::default();
         };
-        let search = Search {
+        let search = WorkspaceDiscovery {
             found: Mutex::default(),
             entries: AtomicUsize::new(0),
             is_partial: AtomicBool::new(false),
@@ -115,7 +115,7 @@ impl Repository {
             .found
             .into_inner()
             .unwrap_or_else(PoisonError::into_inner);
-        Workspaces {
+        DiscoveredWorkspaces {
             directories,
             is_partial: search.is_partial.into_inner(),
         }
@@ -123,15 +123,15 @@ impl Repository {
 }
 
 /// A search for workspaces on disk.
-struct Search {
+struct WorkspaceDiscovery {
     found: Mutex<BTreeSet<String>>,
     entries: AtomicUsize,
     is_partial: AtomicBool,
 }
 
-impl Search {
-    fn directory(&self, directory: &Directory, path: &str, depth: usize) {
-        let entries = |listing: &Listing| listing.files.len() + listing.directories.len();
+impl WorkspaceDiscovery {
+    fn directory(&self, directory: &WorkspaceDirectory, path: &str, depth: usize) {
+        let entries = |listing: &DirectoryListing| listing.files.len() + listing.directories.len();
         let listing = directory.read().ok().filter(|listing| {
             let is_small =
                 self.entries.fetch_add(entries(listing), Ordering::Relaxed) <= MAX_ENTRIES;
@@ -144,7 +144,8 @@ impl Search {
         if depth > 0 && listing.has_git {
             return;
         }
-        let is_manifest = |file: &&File| file.name == manifest::FILE && file.kind.is_file();
+        let is_manifest =
+            |file: &&DirectoryFile| file.name == manifest::FILE && file.kind.is_file();
         if listing
             .files
             .iter()

@@ -1,7 +1,7 @@
 //! Finds what a change affects, depending on the kind of the change.
 
 use super::{ColumnsToFollow, ImpactIndex, sorted, whole_columns};
-use crate::change::{Change, ItemKind};
+use crate::change::{ItemChange, ItemKind};
 use crate::finding::Hit;
 use crate::text::base_name;
 use runi_model::compatibility::rules::{P001, P002, P003, P004, R005, X005, X006};
@@ -10,7 +10,7 @@ use runi_model::ir::{NodeId, NodeKind, Pipeline, Route, SinkNode};
 use std::collections::BTreeSet;
 
 /// Whether a change can affect consumers or producers.
-pub(crate) fn has_impact(change: &Change) -> bool {
+pub(crate) fn has_impact(change: &ItemChange) -> bool {
     // A wrong version number does not affect the data.
     let is_about_version = [X005.id, X006.id].contains(&change.rule.id);
     !is_about_version
@@ -22,7 +22,7 @@ impl ImpactIndex<'_> {
     ///
     /// Use the plans of the old version for changed and removed items, and those of the new version for added ones.
     #[must_use]
-    pub fn change_hits(&self, change: &Change) -> Vec<Hit> {
+    pub fn change_hits(&self, change: &ItemChange) -> Vec<Hit> {
         if !has_impact(change) {
             return Vec::new();
         }

@@ -10,14 +10,14 @@ use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
 /// The followed columns that a column is computed from, with their influence.
-pub(super) type Sources = BTreeMap<String, Influence>;
+pub(super) type UpstreamColumns = BTreeMap<String, Influence>;
 
 /// The sources of each column.
-pub(super) type Lineage = BTreeMap<String, Sources>;
+pub(super) type ViewLineage = BTreeMap<String, UpstreamColumns>;
 
 /// A stage that computes something from a followed column or selects rows by it. Passing it on does not count.
 #[derive(Debug, Clone)]
-pub(super) struct Read {
+pub(super) struct ColumnRead {
     pub(super) stage: String,
     /// The followed column.
     pub(super) source: String,
@@ -28,11 +28,11 @@ pub(super) struct Read {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Flow {
+pub(super) struct ImpactFlow {
     /// One entry for each stage and followed column.
-    pub(super) reads: Vec<Read>,
+    pub(super) reads: Vec<ColumnRead>,
     /// The lineage of sink columns, by the index of the sink. Sinks and columns without followed columns are left out.
-    pub(super) sinks: BTreeMap<usize, Lineage>,
+    pub(super) sinks: BTreeMap<usize, ViewLineage>,
 }
 
 /// The columns that a step computes.
@@ -59,20 +59,20 @@ pub(super) fn computed_columns(node: &Node) -> Vec<String> {
 /// Follows the columns in `start`, by node index, through a plan.
 pub(super) fn flow(
     pipeline: &Pipeline,
-    start: &BTreeMap<usize, Lineage>,
+    start: &BTreeMap<usize, ViewLineage>,
     engine: &dyn SqlEngine,
-) -> Flow {
-    let mut flow = Flow::default();
-    let mut by_node: Vec<Lineage> = Vec::with_capacity(pipeline.nodes.len());
+) -> ImpactFlow {
+    let mut flow = ImpactFlow::default();
+    let mut by_node: Vec<ViewLineage> = Vec::with_capacity(pipeline.nodes.len());
     for (index, node) in pipeline.nodes.iter().enumerate() {
-        let mut stage = Stage {
+        let mut stage = StageReads {
             reads: &mut flow.reads,
             name: base_name(&node.name),
             origin: &node.origin,
             engine,
         };
         let mut lineage = match &node.kind {
-            NodeKind::Source(_) => Lineage::new(),
+            NodeKind::Source(_) => ViewLineage::new(),
             NodeKind::Rows(rows) => {
                 let input = pipeline
                     .nodes
@@ -82,7 +82,7 @@ pub(super) fn flow(
                 // Skip stages whose input has no followed columns.
                 match input.filter(|_| !lineage.is_empty()) {
                     Some(input) => stage.rows(rows, input, lineage),
-                    None => Lineage::new(),
+                    None => ViewLineage::new(),
                 }
             }
             NodeKind::Query(query) => stage.query(query, pipeline, node, &by_node),
@@ -105,7 +105,7 @@ pub(super) fn flow(
             by_node.get(check.input.index()),
             pipeline.nodes.get(check.input.index()),
         ) {
-            let mut stage = Stage {
+            let mut stage = StageReads {
                 reads: &mut flow.reads,
                 name: "then",
                 origin: &check.origin,
@@ -127,7 +127,7 @@ pub(super) fn flow(
             continue;
         };
         if let Route::When(sql) = &sink.route {
-            let mut stage = Stage {
+            let mut stage = StageReads {
                 reads: &mut flow.reads,
                 name: &sink.name,
                 origin: &sink.origin,
@@ -139,7 +139,7 @@ pub(super) fn flow(
             .columns
             .iter()
             .filter_map(|column| Some((column.name.clone(), lineage.get(&column.name)?.clone())));
-        let written: Lineage = written.filter(|_| sink.route != Route::Invalid).collect();
+        let written: ViewLineage = written.filter(|_| sink.route != Route::Invalid).collect();
         if !written.is_empty() {
             flow.sinks.insert(index, written);
         }
@@ -148,19 +148,19 @@ pub(super) fn flow(
 }
 
 /// A stage, and the reads that were found so far.
-struct Stage<'a> {
-    reads: &'a mut Vec<Read>,
+struct StageReads<'a> {
+    reads: &'a mut Vec<ColumnRead>,
     name: &'a str,
     origin: &'a Origin,
     engine: &'a dyn SqlEngine,
 }
 
-impl Stage<'_> {
+impl StageReads<'_> {
     /// Records that the stage reads a column. An influence on values takes precedence over row selection.
-    fn read(&mut self, lineage: &Lineage, column: &str, influence: Option<Influence>) {
+    fn read(&mut self, lineage: &ViewLineage, column: &str, influence: Option<Influence>) {
         for (source, before) in lineage.get(column).into_iter().flatten() {
             let influence = influence.map(|influence| before.then(influence));
-            let is_same = |read: &&mut Read| {
+            let is_same = |read: &&mut ColumnRead| {
                 read.stage == self.name
                     && read.source == *source
                     && read.origin.line == self.origin.line
@@ -175,7 +175,7 @@ impl Stage<'_> {
                 None => {
                     let (stage, source, origin) =
                         (self.name.to_owned(), source.clone(), self.origin.clone());
-                    self.reads.push(Read {
+                    self.reads.push(ColumnRead {
                         stage,
                         source,
                         origin,
@@ -187,7 +187,13 @@ impl Stage<'_> {
     }
 
     /// Records the columns that a condition reads.
-    fn condition(&mut self, sql: &str, schema: &Schema, bindings: &Bindings, lineage: &Lineage) {
+    fn condition(
+        &mut self,
+        sql: &str,
+        schema: &Schema,
+        bindings: &Bindings,
+        lineage: &ViewLineage,
+    ) {
         if lineage.is_empty() {
             return;
         }
@@ -217,9 +223,9 @@ impl Stage<'_> {
     }
 
     /// Follows columns through row-level actions. Returns the lineage of the output.
-    fn rows(&mut self, rows: &RowsNode, input: &Schema, mut lineage: Lineage) -> Lineage {
+    fn rows(&mut self, rows: &RowsNode, input: &Schema, mut lineage: ViewLineage) -> ViewLineage {
         let mut schema = input.clone();
-        let mut guards: Vec<Guard> = Vec::new();
+        let mut guards: Vec<GuardColumn> = Vec::new();
         for condition in &rows.when {
             self.condition(&condition.sql, &schema, &rows.bindings, &lineage);
             let reads = self
@@ -279,14 +285,14 @@ impl Stage<'_> {
     /// Follows columns through simultaneous assignments.
     fn assign(
         &mut self,
-        (rows, guards): (&RowsNode, &[Guard]),
+        (rows, guards): (&RowsNode, &[GuardColumn]),
         list: &[(String, String)],
         schema: &mut Schema,
-        lineage: &mut Lineage,
+        lineage: &mut ViewLineage,
     ) {
-        let mut assigned: Vec<(Column, Sources)> = Vec::with_capacity(list.len());
+        let mut assigned: Vec<(Column, UpstreamColumns)> = Vec::with_capacity(list.len());
         for (target, sql) in list {
-            let mut sources = Sources::new();
+            let mut sources = UpstreamColumns::new();
             for (column, influence) in self.columns_read(sql, schema, &rows.bindings) {
                 self.read(lineage, &column, Some(influence));
                 add_sources(&mut sources, lineage.get(&column), influence);
@@ -344,9 +350,9 @@ impl Stage<'_> {
         query: &QueryNode,
         pipeline: &Pipeline,
         node: &Node,
-        by_node: &[Lineage],
-    ) -> Lineage {
-        let empty = Lineage::new();
+        by_node: &[ViewLineage],
+    ) -> ViewLineage {
+        let empty = ViewLineage::new();
         let view_lineage = |view: &str| {
             let read = query.views.iter().find(|(name, _)| name == view);
             read.and_then(|(_, node)| by_node.get(node.index()))
@@ -357,7 +363,7 @@ impl Stage<'_> {
             .iter()
             .all(|(view, _)| view_lineage(view).is_empty())
         {
-            return Lineage::new();
+            return ViewLineage::new();
         }
         let views = query.views.iter().filter_map(|(view, node)| {
             Some((
@@ -366,10 +372,10 @@ impl Stage<'_> {
             ))
         });
         let views: Vec<(String, Schema)> = views.collect();
-        let mut output = Lineage::new();
+        let mut output = ViewLineage::new();
         let Ok(typed) = self.engine.query(&query.sql, &views, &query.bindings) else {
             // Without types, assume that every output column depends on every input column.
-            let mut all = Sources::new();
+            let mut all = UpstreamColumns::new();
             for (view, _) in &views {
                 for (column, sources) in view_lineage(view) {
                     self.read(view_lineage(view), column, Some(Influence::Transformation));
@@ -386,7 +392,7 @@ impl Stage<'_> {
             self.read(view_lineage(&column.view), &column.column, None);
         }
         for column in &typed.columns {
-            let mut sources = Sources::new();
+            let mut sources = UpstreamColumns::new();
             for (read, how) in &column.from {
                 let lineage = view_lineage(&read.view);
                 if how.influence != Influence::Identity {
@@ -413,10 +419,14 @@ impl Stage<'_> {
 }
 
 /// The sources of a column that a `@when` reads, its name, and its influence on the condition.
-type Guard = (Sources, String, Influence);
+type GuardColumn = (UpstreamColumns, String, Influence);
 
 /// Adds the sources of a column that is read with this influence.
-fn add_sources(sources: &mut Sources, from: Option<&Sources>, influence: Influence) {
+fn add_sources(
+    sources: &mut UpstreamColumns,
+    from: Option<&UpstreamColumns>,
+    influence: Influence,
+) {
     for (source, before) in from.into_iter().flatten() {
         let influence = before.then(influence);
         sources

@@ -22,7 +22,7 @@ pub(crate) use change::has_impact;
 use super::finding::Hit;
 use super::text::base_name;
 use data_path::DataPath;
-use flow::{Flow, Lineage, flow};
+use flow::{ImpactFlow, ViewLineage, flow};
 use runi_model::glob::parents;
 use runi_model::ir::{Node, NodeKind, Origin, Pipeline, QueryNode, Route, RowsNode, SinkNode};
 use runi_model::sql::{Influence, SqlEngine};
@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The plans of another workspace of the repository.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Package {
+pub struct WorkspacePlans {
     /// The name in messages.
     pub name: String,
     /// Relative to the repository's root, with `/`. Empty for the root.
@@ -73,7 +73,7 @@ pub struct ImpactIndex<'a> {
 }
 
 /// The columns to follow, by plan and node.
-type ColumnsToFollow = BTreeMap<usize, BTreeMap<usize, Lineage>>;
+type ColumnsToFollow = BTreeMap<usize, BTreeMap<usize, ViewLineage>>;
 
 impl<'a> ImpactIndex<'a> {
     /// Indexes the plans of one workspace, all for the same environment. `directory` is the workspace's directory in the repository. Empty
@@ -96,7 +96,7 @@ impl<'a> ImpactIndex<'a> {
     }
 
     /// Adds the plans of another workspace. They are connected to this one by equal data paths.
-    pub fn add_package(&mut self, package: &'a Package) {
+    pub fn add_package(&mut self, package: &'a WorkspacePlans) {
         self.add(Some(&package.name), &package.directory, &package.pipelines);
     }
 
@@ -445,7 +445,7 @@ impl<'a> ImpactIndex<'a> {
     fn add_hits(
         &self,
         plan: &IndexedPlan<'_>,
-        flow: &Flow,
+        flow: &ImpactFlow,
         distance: u32,
         hits: &mut BTreeSet<Hit>,
     ) {
@@ -494,7 +494,7 @@ fn is_column_or_part(path: &str, name: &str) -> bool {
 }
 
 /// Columns that are followed under their own names.
-fn own_lineage(columns: impl Iterator<Item = String>) -> Lineage {
+fn own_lineage(columns: impl Iterator<Item = String>) -> ViewLineage {
     columns
         .map(|column| {
             (
@@ -506,7 +506,7 @@ fn own_lineage(columns: impl Iterator<Item = String>) -> Lineage {
 }
 
 /// Columns that are affected as a whole, and are followed without a name.
-fn whole_columns<'n>(columns: impl Iterator<Item = &'n str>) -> Lineage {
+fn whole_columns<'n>(columns: impl Iterator<Item = &'n str>) -> ViewLineage {
     columns
         .map(|column| {
             (
@@ -518,7 +518,7 @@ fn whole_columns<'n>(columns: impl Iterator<Item = &'n str>) -> Lineage {
 }
 
 /// The flow for a change of a whole contract. It affects every sink, even one that only counts rows.
-fn whole_flow(pipeline: &Pipeline) -> Flow {
+fn whole_flow(pipeline: &Pipeline) -> ImpactFlow {
     let sinks = pipeline.sinks.iter().enumerate();
     let sinks = sinks.map(|(index, sink)| {
         (
@@ -526,14 +526,14 @@ fn whole_flow(pipeline: &Pipeline) -> Flow {
             whole_columns(sink.columns.iter().map(|column| column.name.as_str())),
         )
     });
-    Flow {
+    ImpactFlow {
         sinks: sinks.collect(),
-        ..Flow::default()
+        ..ImpactFlow::default()
     }
 }
 
 /// Merges lineages. If both have the same source of a column, the strongest influence is kept.
-fn merge(into: &mut Lineage, from: &Lineage) {
+fn merge(into: &mut ViewLineage, from: &ViewLineage) {
     for (column, sources) in from {
         let merged = into.entry(column.clone()).or_default();
         for (source, influence) in sources {

@@ -1,7 +1,7 @@
 //! Breaking changes that are approved with `@accept`.
 
-use super::Judge;
-use crate::change::{Change, Item, ItemKind};
+use super::CompatibilityJudge;
+use crate::change::{ChangedItem, ItemChange, ItemKind};
 use crate::finding::Decision;
 use crate::text::tag_key;
 use runi_model::compatibility::rules;
@@ -25,11 +25,11 @@ pub(super) fn of_contract<'c>(contract: &'c Contract, path: &str) -> Vec<(&'c Ac
         .collect()
 }
 
-impl Judge<'_> {
+impl CompatibilityJudge<'_> {
     /// The `@accept` tags that are valid today. Adds a problem for each of the others.
     pub(super) fn valid_accepts<'c>(
         &self,
-        item: &Item,
+        item: &ChangedItem,
         accepts: Vec<(&'c Accept, Place)>,
         path: &str,
         problems: &mut Vec<Diagnostic>,
@@ -75,7 +75,7 @@ impl Judge<'_> {
 }
 
 /// `Decision::Accepted` if one of the `@accept` tags covers the change.
-pub(super) fn accepted(accepts: &[&Accept], change: &Change) -> Option<Decision> {
+pub(super) fn accepted(accepts: &[&Accept], change: &ItemChange) -> Option<Decision> {
     let accept = accepts.iter().find(|accept| covers(accept, change))?;
     Some(Decision::Accepted {
         by: accept.by.clone(),
@@ -87,7 +87,7 @@ pub(super) fn accepted(accepts: &[&Accept], change: &Change) -> Option<Decision>
 /// Whether an `@accept` covers a change: the rule must match, and `on=` must be absent, the changed part, or its parent.
 ///
 /// The parent is the column that contains a nested field, or the sink that contains a column.
-fn covers(accept: &Accept, change: &Change) -> bool {
+fn covers(accept: &Accept, change: &ItemChange) -> bool {
     let is_parent = |on: &String| match change.item.kind {
         ItemKind::Contract => change.columns.contains(on),
         ItemKind::Workspace => false,

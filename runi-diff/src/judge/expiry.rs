@@ -1,19 +1,19 @@
 //! Verdicts that depend on the date: expired deprecations and expired aliases.
 
-use super::{ItemContext, Judge};
-use crate::change::Change;
+use super::{CompatibilityJudge, ItemContext};
+use crate::change::ItemChange;
 use runi_model::compatibility::Verdict::{Breaking, Compatible};
 use runi_model::compatibility::rules::{F003, F004, F007, F009, F014, X001};
 use runi_model::contract::Contract;
 use runi_model::scalar::Date;
 
-impl Judge<'_> {
+impl CompatibilityJudge<'_> {
     fn is_over(&self, until: Option<Date>) -> bool {
         until.is_some_and(|until| until < self.today)
     }
 
     /// Whether a removal is allowed because the date of `@deprecated(until=…)` has passed.
-    pub(super) fn is_deprecation_over(&self, contract: &Contract, change: &Change) -> bool {
+    pub(super) fn is_deprecation_over(&self, contract: &Contract, change: &ItemChange) -> bool {
         let deprecated = if change.rule.id == X001.id {
             contract.deprecated
         } else if [F003.id, F004.id].contains(&change.rule.id) {
@@ -27,7 +27,7 @@ impl Judge<'_> {
     }
 
     /// Sets the verdicts of changes to aliases, which depend on whether the alias has expired.
-    pub(super) fn apply_expired_aliases(&self, change: &mut Change, context: &ItemContext<'_>) {
+    pub(super) fn apply_expired_aliases(&self, change: &mut ItemChange, context: &ItemContext<'_>) {
         if change.rule.id == F007.id {
             // If the new alias has already expired, the rename breaks everybody.
             let mut aliases = context.after.iter().flat_map(|contract| &contract.renamed);

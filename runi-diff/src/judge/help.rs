@@ -1,10 +1,10 @@
 //! Help texts for denied changes and warnings.
 
-use crate::change::{Change, ItemKind};
+use crate::change::{ItemChange, ItemKind};
 use runi_model::contract::{Contract, Field, OnFail};
 
 /// Help for a new field, which existing sources may lack.
-pub(super) fn new_field(change: &Change, after: Option<&Contract>) -> String {
+pub(super) fn new_field(change: &ItemChange, after: Option<&Contract>) -> String {
     let field = &change.part;
     let is_nested = field.contains('.');
     match after {
@@ -25,7 +25,7 @@ pub(super) fn new_field(change: &Change, after: Option<&Contract>) -> String {
 }
 
 /// Help for a change that is denied or needs a review.
-pub(super) fn help(change: &Change) -> String {
+pub(super) fn help(change: &ItemChange) -> String {
     let part = &change.part;
     let column = change.columns.first().map_or("the column", String::as_str);
     let specific = match change.rule.id {
@@ -88,7 +88,7 @@ pub(super) fn help(change: &Change) -> String {
 }
 
 /// The tag that approves a change.
-fn accept_tag(change: &Change) -> String {
+fn accept_tag(change: &ItemChange) -> String {
     let needs_no_quotes = |part: &str| {
         part.chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.'))

@@ -9,12 +9,12 @@ mod packages;
 mod workspace;
 
 use super::contract::MakeEngine;
-use super::impact::Package;
+use super::impact::WorkspacePlans;
 use super::impact::data_path::DataPath;
 use super::plans::PlanOptions;
 use super::request::RepositoryFiles;
-use super::selection::Seeds;
-use super::side::Side;
+use super::selection::SelectionSeeds;
+use super::side::DiffSide;
 use crate::git::Repository;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::history::{search_incomplete, too_many_workspaces};
@@ -28,16 +28,16 @@ const MAX_WORKSPACES: usize = 256;
 
 /// The input of the search, for one side.
 #[derive(Clone, Copy)]
-pub(super) struct Search<'a> {
+pub(super) struct WorkspaceSearch<'a> {
     /// `None` if two paths are compared.
     pub(super) repository: Option<&'a Repository>,
-    pub(super) side: &'a Side,
+    pub(super) side: &'a DiffSide,
     /// Gives access to the other workspaces of the side.
     pub(super) files: &'a RepositoryFiles,
     /// How messages refer to the side: `in the old version`.
     pub(super) version: &'a str,
     /// The seeds of this workspace's plans.
-    pub(super) seeds: &'a Seeds,
+    pub(super) seeds: &'a SelectionSeeds,
     /// Changed contracts of this workspace.
     pub(super) contracts: &'a BTreeSet<String>,
     /// Features that are already reported as broken.
@@ -48,7 +48,7 @@ pub(super) struct Search<'a> {
 #[derive(Debug, Default)]
 pub(super) struct SearchResult {
     /// The plans of other workspaces, sorted by directory.
-    pub(super) packages: Vec<Package>,
+    pub(super) packages: Vec<WorkspacePlans>,
     /// The extended plans of this workspace, if the search led back to more of its features.
     pub(super) own: Option<Vec<Pipeline>>,
     /// Features and workspaces that could not be followed.
@@ -104,7 +104,7 @@ impl WantedPaths {
     }
 }
 
-impl Search<'_> {
+impl WorkspaceSearch<'_> {
     /// Follows this workspace's plans into the other workspaces of the repository.
     pub(super) fn run(&self, own: &[Pipeline]) -> SearchResult {
         let mut result = SearchResult::default();
@@ -133,7 +133,7 @@ impl Search<'_> {
         for mut workspace in others {
             result.problems.extend(workspace.take_problems());
             if !workspace.pipelines.is_empty() {
-                result.packages.push(Package {
+                result.packages.push(WorkspacePlans {
                     name: workspace.name,
                     directory: workspace.directory,
                     pipelines: workspace.pipelines,

@@ -4,8 +4,8 @@ use super::WantedPaths;
 use crate::impact::data_path::{DataPath, join, relative};
 use crate::plans::{PlanOptions, plan_side};
 use crate::report::SideInfo;
-use crate::selection::{FileText, Seeds, read_texts};
-use crate::side::Side;
+use crate::selection::{FileText, SelectionSeeds, read_texts};
+use crate::side::DiffSide;
 use rayon::prelude::*;
 use runi_lang::check::paths;
 use runi_lang::lower::{Items, read_model};
@@ -34,7 +34,7 @@ pub(super) struct SearchedWorkspace {
     /// The problems of the last planning, which the next one replaces.
     plan_problems: Vec<Diagnostic>,
     /// `None` if the workspace cannot be read.
-    side: Option<Side>,
+    side: Option<DiffSide>,
     environment: Environment,
     /// The directory of the compared workspace. Paths in problems are relative to it.
     compared_directory: String,
@@ -42,7 +42,7 @@ pub(super) struct SearchedWorkspace {
     version: String,
     /// Loaded on demand.
     features: Option<Vec<FileText>>,
-    seeds: Seeds,
+    seeds: SelectionSeeds,
     has_new_plans: bool,
     /// Whether this is the compared workspace.
     is_own: bool,
@@ -77,7 +77,7 @@ impl SearchedWorkspace {
                 return workspace;
             }
         };
-        let mut side = Side::with_manifest(tree, SideInfo::default(), &bytes);
+        let mut side = DiffSide::with_manifest(tree, SideInfo::default(), &bytes);
         workspace.name = display_name(&side.manifest.name, directory);
         side.info.name.clone_from(&workspace.name);
         if let Some(problem) = side
@@ -97,7 +97,12 @@ impl SearchedWorkspace {
     }
 
     /// The compared workspace, with its existing plans.
-    pub(super) fn own(side: &Side, directory: &str, seeds: &Seeds, pipelines: &[Pipeline]) -> Self {
+    pub(super) fn own(
+        side: &DiffSide,
+        directory: &str,
+        seeds: &SelectionSeeds,
+        pipelines: &[Pipeline],
+    ) -> Self {
         Self {
             directory: directory.to_owned(),
             pipelines: pipelines.to_vec(),

@@ -4,8 +4,8 @@
 //! come from untrusted files. So everything is escaped, and nobody is mentioned by accident.
 
 use super::{
-    DecisionCounts, Headline, Location, Locator, by_severity, describe_evidence, headline, plural,
-    sample_position, subject, version_change,
+    DecisionCounts, DiffHeadline, Location, Locator, by_severity, describe_evidence, headline,
+    plural, sample_position, subject, version_change,
 };
 use crate::finding::{Decision, Finding, Hit};
 use crate::report::{Diff, ItemDiff, LiveDrift, SideInfo, Status};
@@ -74,7 +74,7 @@ impl Markdown {
 
 #[must_use]
 pub fn markdown(diff: &Diff, options: &Markdown) -> String {
-    let comment = Comment {
+    let comment = PullRequestComment {
         diff,
         options,
         locator: Locator::new(diff),
@@ -104,16 +104,16 @@ pub fn markdown(diff: &Diff, options: &Markdown) -> String {
     out
 }
 
-struct Comment<'d> {
+struct PullRequestComment<'d> {
     diff: &'d Diff,
     options: &'d Markdown,
     locator: Locator<'d>,
 }
 
-impl Comment<'_> {
+impl PullRequestComment<'_> {
     fn header(&self) -> String {
         let mut out = format!("{}\n", self.options.anchor());
-        let Headline {
+        let DiffHeadline {
             mark,
             text: verdict,
         } = headline(self.diff);

@@ -12,8 +12,8 @@ pub use json::json;
 pub use markdown::{Failure, Markdown, markdown};
 pub use sarif::sarif;
 
-use super::change::{Change, FileSpan, ItemKind};
-use super::finding::{Decision, Evidence, Finding};
+use super::change::{FileSpan, ItemChange, ItemKind};
+use super::finding::{DataEvidence, Decision, Finding};
 use super::judge::next_version;
 use super::report::{Diff, ItemDiff};
 use runi_model::compatibility::rules::X006;
@@ -135,7 +135,7 @@ impl DecisionCounts {
 
 /// The result of a comparison in one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Headline {
+pub struct DiffHeadline {
     /// `❌` if the command fails, `⚠️` if there is something to review, else `✅`.
     pub mark: &'static str,
     /// `2 changes denied`.
@@ -144,7 +144,7 @@ pub struct Headline {
 
 /// The headline never claims that nothing changed if some files could not be compared.
 #[must_use]
-pub fn headline(diff: &Diff) -> Headline {
+pub fn headline(diff: &Diff) -> DiffHeadline {
     let counts = DecisionCounts::new(diff);
     let mut parts = Vec::new();
     if counts.errors > 0 {
@@ -178,7 +178,7 @@ pub fn headline(diff: &Diff) -> Headline {
         true if diff.differs() => "all changes are allowed".to_owned(),
         true => "no contract or feature changed in meaning".to_owned(),
     };
-    Headline { mark, text }
+    DiffHeadline { mark, text }
 }
 
 /// All findings. Those with worse verdicts come first, then those that require a greater version.
@@ -197,7 +197,7 @@ pub fn by_severity(diff: &Diff) -> Vec<&Finding> {
 /// `Contract.part`, or the item's name alone.
 #[must_use]
 pub fn subject(finding: &Finding) -> String {
-    let Change { item, part, .. } = &finding.change;
+    let ItemChange { item, part, .. } = &finding.change;
     match item.kind {
         _ if part.is_empty() => item.name.clone(),
         ItemKind::Contract => format!("{}.{part}", item.name),
@@ -232,7 +232,7 @@ pub fn version_change(item: &ItemDiff) -> Option<String> {
 /// `0 of 1,200 current rows newly violate this rule (out/trades.parquet, statistics)`.
 #[must_use]
 pub fn describe_evidence(finding: &Finding) -> Vec<String> {
-    let describe = |evidence: &Evidence| {
+    let describe = |evidence: &DataEvidence| {
         let method = match evidence.method {
             Method::Statistics => "statistics",
             Method::Scan => "scan",

@@ -2,8 +2,8 @@
 
 use crate::support::engine;
 use runi_diff::contract::{LocatedContract, added, compare, removed};
-use runi_diff::judge::{EarlierVersion, ItemChanges, Judge, Judgement};
-use runi_diff::{Decision, Finding, Item, ItemKind};
+use runi_diff::judge::{CompatibilityJudge, CompatibilityJudgement, EarlierVersion, ItemChanges};
+use runi_diff::{ChangedItem, Decision, Finding, ItemKind};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse};
 use runi_lang::workspace::manifest;
@@ -39,7 +39,7 @@ struct TestJudge {
 }
 
 impl TestJudge {
-    fn judge(&self, before: Option<&Contract>, after: Option<&Contract>) -> Judgement {
+    fn judge(&self, before: Option<&Contract>, after: Option<&Contract>) -> CompatibilityJudgement {
         let changes = match (before, after) {
             (Some(old), Some(new)) => compare(old, new, &engine),
             (Some(old), None) => vec![removed(&LocatedContract::without_locations(old))],
@@ -48,13 +48,13 @@ impl TestJudge {
         };
         let owners = |_: &str| self.owners.clone();
         let today = self.today.unwrap_or_else(|| day("2026-06-01"));
-        let judge = Judge {
+        let judge = CompatibilityJudge {
             settings: &self.settings,
             today,
             make_engine: &engine,
             owners: &owners,
         };
-        let item = Item {
+        let item = ChangedItem {
             kind: ItemKind::Contract,
             name: "Order".to_owned(),
         };

@@ -4,7 +4,7 @@ use crate::support::contracts::contract;
 use crate::support::engine;
 use proptest::prelude::*;
 use runi_diff::contract::{self, LocatedContract, compare_located};
-use runi_diff::{Change, FileSpan};
+use runi_diff::{FileSpan, ItemChange};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse, write};
 use runi_model::compatibility::{Verdict, rules};
@@ -18,12 +18,12 @@ fn parse_contract(text: &str) -> Contract {
     file.contracts.into_iter().next().unwrap()
 }
 
-fn compare(old: &Contract, new: &Contract) -> Vec<Change> {
+fn compare(old: &Contract, new: &Contract) -> Vec<ItemChange> {
     contract::compare(old, new, &engine)
 }
 
 /// The rules and parts of changes, sorted.
-fn to_text(changes: &[Change]) -> Vec<String> {
+fn to_text(changes: &[ItemChange]) -> Vec<String> {
     let mut lines: Vec<String> = changes
         .iter()
         .map(|change| format!("{} {}", change.rule.id, change.part))
@@ -46,7 +46,7 @@ const OPPOSITES: &[(&str, &str)] = &[
 ];
 
 /// The number of changes by rule, for rules in `OPPOSITES`. For a reversed comparison, each rule is replaced by its opposite.
-fn count_by_rule(changes: &[Change], is_reversed: bool) -> BTreeMap<&'static str, usize> {
+fn count_by_rule(changes: &[ItemChange], is_reversed: bool) -> BTreeMap<&'static str, usize> {
     let mut counts = BTreeMap::new();
     for change in changes {
         for (rule, opposite) in OPPOSITES.iter().flat_map(|(a, b)| [(*a, *b), (*b, *a)]) {

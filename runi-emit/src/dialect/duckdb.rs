@@ -1,7 +1,7 @@
 //! DuckDB.
 
 use super::{Dialect, ROW, csv_character, local_files, standard_type};
-use crate::Expressed;
+use crate::EmitResult;
 use crate::quote::{self, text, texts};
 use runi_model::ir::{Compression, Format, Location};
 use runi_model::types::DataType;
@@ -136,7 +136,7 @@ impl Dialect for DuckDb {
         ))
     }
 
-    fn type_name(&self, ty: &DataType) -> Expressed<String> {
+    fn type_name(&self, ty: &DataType) -> EmitResult<String> {
         Ok(match ty {
             DataType::Int8 => "tinyint".to_owned(),
             DataType::UInt8 => "utinyint".to_owned(),
@@ -150,7 +150,7 @@ impl Dialect for DuckDb {
                     .map(|(name, ty)| Ok(format!("{} {}", quote::name(name), self.type_name(ty)?)));
                 format!(
                     "struct({})",
-                    fields.collect::<Expressed<Vec<_>>>()?.join(", ")
+                    fields.collect::<EmitResult<Vec<_>>>()?.join(", ")
                 )
             }
             _ => standard_type(ty)?,

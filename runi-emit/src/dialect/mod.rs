@@ -8,7 +8,7 @@ mod postgres;
 pub use duckdb::DuckDb;
 pub use postgres::Postgres;
 
-use crate::Expressed;
+use crate::EmitResult;
 use runi_model::ir::Location;
 use runi_model::types::{DataType, TimeUnit};
 
@@ -38,7 +38,7 @@ pub trait Dialect {
 
     /// # Errors
     /// When the database has no type with the same values.
-    fn type_name(&self, ty: &DataType) -> Expressed<String>;
+    fn type_name(&self, ty: &DataType) -> EmitResult<String>;
     fn tells_case_apart(&self) -> bool;
     /// Whether a `full join` works without an equality between its sides.
     fn joins_on_anything(&self) -> bool;
@@ -78,7 +78,7 @@ pub trait Dialect {
 }
 
 /// The types that all dialects call the same. The session is in UTC, and no database has nanoseconds.
-fn standard_type(ty: &DataType) -> Expressed<String> {
+fn standard_type(ty: &DataType) -> EmitResult<String> {
     Ok(match ty {
         DataType::Boolean => "boolean",
         DataType::Int16 => "smallint",

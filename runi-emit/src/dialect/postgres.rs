@@ -1,7 +1,7 @@
 //! PostgreSQL with its client `psql`. Structs and lists are `jsonb`.
 
 use super::{Dialect, ROW, csv_character, local_files, standard_type};
-use crate::Expressed;
+use crate::EmitResult;
 use crate::quote::{self, text};
 use runi_model::ir::{Compression, Format, Location};
 use runi_model::sql::literal;
@@ -105,7 +105,7 @@ impl Dialect for Postgres {
         ))
     }
 
-    fn type_name(&self, ty: &DataType) -> Expressed<String> {
+    fn type_name(&self, ty: &DataType) -> EmitResult<String> {
         Ok(match ty {
             DataType::Int8 | DataType::UInt8 => "smallint",
             DataType::UInt16 => "integer",

@@ -1,6 +1,6 @@
 //! Converts cells of text and JSON to values. The databases would round and guess, so a pattern decides first what is a value.
 
-use crate::Expressed;
+use crate::EmitResult;
 use crate::dialect::{Dialect, second_digits};
 use crate::translate::{is_nested, matches};
 use runi_model::types::DataType;
@@ -52,7 +52,7 @@ pub(super) fn shown(value: &str, ty: &DataType, as_text: bool) -> String {
 }
 
 /// Null if the text is not a value of the type.
-pub(super) fn from_text(dialect: &dyn Dialect, text: &str, ty: &DataType) -> Expressed<String> {
+pub(super) fn from_text(dialect: &dyn Dialect, text: &str, ty: &DataType) -> EmitResult<String> {
     let name = dialect.type_name(ty)?;
     let is = |pattern: &str| matches(dialect, text, &format!("^(?:{pattern})$"));
     let when =
@@ -114,7 +114,7 @@ pub(super) fn from_text(dialect: &dyn Dialect, text: &str, ty: &DataType) -> Exp
 }
 
 /// Null if the JSON value, or a part of it, is not a value of the type.
-pub(super) fn from_json(dialect: &dyn Dialect, json: &str, ty: &DataType) -> Expressed<String> {
+pub(super) fn from_json(dialect: &dyn Dialect, json: &str, ty: &DataType) -> EmitResult<String> {
     let (value, is_invalid) = json_part(dialect, json, ty, 1)?;
     Ok(if is_nested(ty) {
         format!("case when not {is_invalid} then {value} end")
@@ -129,7 +129,7 @@ fn json_part(
     json: &str,
     ty: &DataType,
     depth: usize,
-) -> Expressed<(String, String)> {
+) -> EmitResult<(String, String)> {
     let kind = format!("runi_sql.json_kind({json})");
     let nested = |wanted: &str, value: String, is_invalid: String| {
         (

@@ -1,8 +1,8 @@
 //! Masks, as in `runi-engine/src/mask`. The key comes from the environment of the client, and is never part of the script.
 
 use super::cells::largest_decimal;
-use super::{DELETED, Lowering, Statement};
-use crate::Expressed;
+use super::{DELETED, PipelineLowering, ScriptStatement};
+use crate::EmitResult;
 use crate::quote::{self, item, name};
 use crate::translate::{is_nested, is_time, literal};
 use runi_model::contract::Mask;
@@ -19,9 +19,9 @@ fn bytes(text: &str) -> String {
     format!("runi_sql.bytes('{}')", hex::encode(text))
 }
 
-impl Lowering<'_> {
+impl PipelineLowering<'_> {
     /// The query that masks the rows of a sink.
-    pub(super) fn masked(&mut self, sink: &SinkNode, rows: &str) -> Expressed<String> {
+    pub(super) fn masked(&mut self, sink: &SinkNode, rows: &str) -> EmitResult<String> {
         let (mut items, mut from) = (Vec::new(), rows.to_owned());
         for (index, column) in sink.columns.iter().enumerate() {
             let value = name(&column.name);
@@ -52,12 +52,14 @@ impl Lowering<'_> {
     }
 
     /// A query whose column `k` is the key for this column.
-    fn key(&mut self, column: &SinkColumn, mask: &Mask) -> Expressed<String> {
+    fn key(&mut self, column: &SinkColumn, mask: &Mask) -> EmitResult<String> {
         let table = self.qualified(KEY);
         if self.out.key_variable.is_none() {
             let variable = crate::key_variable(self.pipeline)?;
             let (statement, key) = self.dialect.variable(&variable);
-            self.out.statements.extend(statement.map(Statement::Native));
+            self.out
+                .statements
+                .extend(statement.map(ScriptStatement::Native));
             self.table(KEY, format!("select {key} as k"));
             let message = format!(
                 "the environment variable {variable} must contain the key for masks, with at least {MIN_KEY_LENGTH} bytes"

@@ -13,10 +13,10 @@ mod steps;
 mod verdicts;
 
 use crate::dialect::{Dialect, ROW, second_digits};
-use crate::gaps::Gaps;
+use crate::gaps::GapCollector;
 use crate::quote::{self, indented, item, name};
-use crate::translate::{Scope, Seen};
-use crate::{Expressed, Gap};
+use crate::translate::{TranslationScope, TranslationState};
+use crate::{EmitGap, EmitResult};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::OnFail;
 use runi_model::ir::{NodeId, Pipeline, WriteMode};
@@ -32,11 +32,11 @@ pub(crate) const DELETED: &str = "runi:deleted";
 /// All columns that the script adds begin with it.
 const OWN: &str = "runi:";
 
-pub(crate) struct Scenario {
+pub(crate) struct LoweredScenario {
     pub(crate) title: String,
     /// The quoted name of the schema with its views.
     pub(crate) schema: String,
-    pub(crate) statements: Vec<Statement>,
+    pub(crate) statements: Vec<ScriptStatement>,
     /// Whether its views contain sensitive values or keys.
     pub(crate) is_sensitive: bool,
     /// The environment variable with the key for masks.
@@ -44,7 +44,7 @@ pub(crate) struct Scenario {
 }
 
 /// Names are quoted, and include their schema if they have one.
-pub(crate) enum Statement {
+pub(crate) enum ScriptStatement {
     Comment(String),
     /// A result of the dialect.
     Native(String),
@@ -61,10 +61,10 @@ pub(crate) enum Statement {
         condition: String,
         message: String,
     },
-    Output(Output),
+    Output(OutputTable),
 }
 
-pub(crate) struct Output {
+pub(crate) struct OutputTable {
     pub(crate) table: String,
     pub(crate) columns: Vec<OutputColumn>,
     /// The view with the new rows, which has the column [`DELETED`].
@@ -81,14 +81,14 @@ pub(crate) struct OutputColumn {
 
 /// A view or a table.
 #[derive(Clone)]
-struct Rows {
+struct ScriptRelation {
     name: String,
     schema: Schema,
     /// The source whose records these rows are. They then have the column [`ROW`].
     source: Option<NodeId>,
 }
 
-impl Rows {
+impl ScriptRelation {
     /// The quoted names of all columns.
     fn columns(&self) -> Vec<String> {
         self.source
@@ -101,13 +101,13 @@ impl Rows {
 }
 
 /// A rule of a stage, with the quoted name of the column that is true for rows that break it.
-struct Rule {
+struct LoweredRule {
     name: String,
     column: String,
     on_fail: OnFail,
 }
 
-impl Rule {
+impl LoweredRule {
     fn new(rule: String, on_fail: OnFail, earlier: &[Self]) -> Self {
         Self {
             column: name(&format!("{OWN}{} {rule}", earlier.len() + 1)),
@@ -118,18 +118,18 @@ impl Rule {
 }
 
 /// Whether a row breaks one of these rules.
-fn any_broken<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> Option<String> {
+fn any_broken<'r>(rules: impl IntoIterator<Item = &'r LoweredRule>) -> Option<String> {
     let columns: Vec<&str> = rules.into_iter().map(|rule| rule.column.as_str()).collect();
     (!columns.is_empty()).then(|| format!("({})", columns.join(" or ")))
 }
 
 /// A query that is built in layers, each of which reads the one before.
-struct Layers {
+struct LayeredQuery {
     from: String,
     earlier: Vec<String>,
 }
 
-impl Layers {
+impl LayeredQuery {
     fn on(from: &str) -> Self {
         Self {
             from: from.to_owned(),
@@ -159,21 +159,21 @@ impl Layers {
 }
 
 /// A translated expression over one row.
-struct Value {
+struct TranslatedExpr {
     sql: String,
     ty: DataType,
     /// True in rows where it cannot be evaluated; `None` if there are none.
     fails: Option<String>,
 }
 
-struct Lowering<'a> {
+struct PipelineLowering<'a> {
     pipeline: &'a Pipeline,
     /// All selected pipelines.
     selected: &'a [Pipeline],
     dialect: &'a dyn Dialect,
-    out: Scenario,
-    gaps: Gaps<'a>,
-    nodes: BTreeMap<NodeId, Rows>,
+    out: LoweredScenario,
+    gaps: GapCollector<'a>,
+    nodes: BTreeMap<NodeId, ScriptRelation>,
     /// For each source, the table with its records, and the SQL that shows one in the quarantine.
     records: BTreeMap<NodeId, (String, String)>,
     /// A query for each stage that can quarantine rows.
@@ -184,8 +184,8 @@ pub(crate) fn lower(
     pipeline: &Pipeline,
     selected: &[Pipeline],
     dialect: &dyn Dialect,
-) -> Result<(Scenario, Vec<Gap>), Gap> {
-    let out = Scenario {
+) -> Result<(LoweredScenario, Vec<EmitGap>), EmitGap> {
+    let out = LoweredScenario {
         title: crate::title(pipeline),
         schema: name(&format!("{OWN}{}", pipeline.slug)),
         statements: Vec::new(),
@@ -197,8 +197,8 @@ pub(crate) fn lower(
                 .any(|column| column.mask.is_some()),
         key_variable: None,
     };
-    let gaps = Gaps::new("script", &pipeline.origin);
-    let mut lowering = Lowering {
+    let gaps = GapCollector::new("script", &pipeline.origin);
+    let mut lowering = PipelineLowering {
         pipeline,
         selected,
         dialect,
@@ -220,8 +220,8 @@ fn table_at(path: &str) -> String {
     )
 }
 
-impl Lowering<'_> {
-    fn pipeline(&mut self) -> Expressed<()> {
+impl PipelineLowering<'_> {
+    fn pipeline(&mut self) -> EmitResult<()> {
         let pipeline = self.pipeline;
         self.sources()?;
         for node in &pipeline.nodes {
@@ -238,22 +238,24 @@ impl Lowering<'_> {
         self.out.statements.extend(
             self.records
                 .values()
-                .map(|(table, _)| Statement::Native(format!("drop table {table};"))),
+                .map(|(table, _)| ScriptStatement::Native(format!("drop table {table};"))),
         );
         self.comment("The outputs");
         self.out
             .statements
-            .extend(outputs.into_iter().map(Statement::Output));
+            .extend(outputs.into_iter().map(ScriptStatement::Output));
         self.gaps.of_run(pipeline, &[]);
         Ok(())
     }
 
     fn comment(&mut self, text: impl Into<String>) {
-        self.out.statements.push(Statement::Comment(text.into()));
+        self.out
+            .statements
+            .push(ScriptStatement::Comment(text.into()));
     }
 
     fn require(&mut self, condition: String, message: &str) {
-        self.out.statements.push(Statement::Require {
+        self.out.statements.push(ScriptStatement::Require {
             condition,
             message: format!("{}: {message}", self.pipeline.scenario),
         });
@@ -269,7 +271,7 @@ impl Lowering<'_> {
     }
 
     fn view(&mut self, view: &str, query: String) -> String {
-        self.out.statements.push(Statement::View {
+        self.out.statements.push(ScriptStatement::View {
             name: self.qualified(view),
             query,
         });
@@ -277,14 +279,14 @@ impl Lowering<'_> {
     }
 
     fn table(&mut self, table: &str, query: String) -> String {
-        self.out.statements.push(Statement::Table {
+        self.out.statements.push(ScriptStatement::Table {
             name: self.qualified(table),
             query,
         });
         self.qualified(table)
     }
 
-    fn node(&self, id: NodeId) -> Expressed<Rows> {
+    fn node(&self, id: NodeId) -> EmitResult<ScriptRelation> {
         self.nodes.get(&id).cloned().ok_or_else(|| {
             format!(
                 "the order in which `{}` is read",
@@ -294,7 +296,7 @@ impl Lowering<'_> {
     }
 
     /// Refuses columns that the database cannot keep as they are.
-    fn check_columns(&self, schema: &Schema) -> Expressed<()> {
+    fn check_columns(&self, schema: &Schema) -> EmitResult<()> {
         let mut taken = BTreeSet::new();
         for column in &schema.columns {
             self.dialect.type_name(&column.ty)?;
@@ -320,14 +322,14 @@ impl Lowering<'_> {
         schema: &Schema,
         bindings: &Bindings,
         wanted: Option<&DataType>,
-    ) -> Expressed<Value> {
+    ) -> EmitResult<TranslatedExpr> {
         let scalar = resolve_expr(sql, schema, bindings)?;
         let (columns, seen) = (
             schema.names().map(name).collect::<Vec<_>>(),
-            Seen::default(),
+            TranslationState::default(),
         );
         let (scope, ty) = (
-            Scope::new(self.dialect, &columns, &seen),
+            TranslationScope::new(self.dialect, &columns, &seen),
             wanted.unwrap_or(&scalar.ty).clone(),
         );
         let sql = crate::translate::cast(self.dialect, scope.value(&scalar)?, &scalar.ty, &ty)?;
@@ -335,7 +337,7 @@ impl Lowering<'_> {
             && !runi_engine::sql::types::widens(&scalar.ty, &ty)
             && !ty.is_textual();
         if !scalar.can_fail && !is_narrowed {
-            return Ok(Value {
+            return Ok(TranslatedExpr {
                 sql,
                 ty,
                 fails: None,
@@ -348,7 +350,7 @@ impl Lowering<'_> {
             .filter_map(|index| schema.columns.get(index));
         let read = read
             .map(|column| Ok((name(&column.name), self.dialect.type_name(&column.ty)?)))
-            .collect::<Expressed<Vec<_>>>()?;
+            .collect::<EmitResult<Vec<_>>>()?;
         let (definition, fails) = self.dialect.fails(
             &sql,
             &read,
@@ -356,8 +358,8 @@ impl Lowering<'_> {
         );
         self.out
             .statements
-            .extend(definition.map(Statement::Native));
-        Ok(Value {
+            .extend(definition.map(ScriptStatement::Native));
+        Ok(TranslatedExpr {
             sql,
             ty,
             fails: Some(fails),
@@ -401,11 +403,11 @@ impl Lowering<'_> {
         &mut self,
         stage: &str,
         query: String,
-        rules: &[Rule],
-        rows: Rows,
+        rules: &[LoweredRule],
+        rows: ScriptRelation,
         record: &str,
         more: &[&str],
-    ) -> Rows {
+    ) -> ScriptRelation {
         let checked = self.table(&format!("{}:checked", rows.name), query);
         for rule in rules.iter().filter(|rule| rule.on_fail == OnFail::Fail) {
             let message = format!("a row of `{stage}` breaks the rule `{}`", rule.name);
@@ -482,7 +484,7 @@ impl Lowering<'_> {
         let filter = broken
             .map(|broken| format!("\nwhere not {broken}"))
             .unwrap_or_default();
-        Rows {
+        ScriptRelation {
             name: self.view(
                 &rows.name,
                 format!("select {columns}\nfrom {checked}{filter}"),

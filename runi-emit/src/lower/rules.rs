@@ -1,11 +1,11 @@
 //! The rules of contracts, in the order of `ContractRules` in the engine.
 
 use super::formats::has_format;
-use super::{Layers, Lowering, Rows, Rule, any_broken};
+use super::{LayeredQuery, LoweredRule, PipelineLowering, ScriptRelation, any_broken};
 use crate::dialect::ROW;
 use crate::quote::{self, name, names};
 use crate::translate::{is_float, is_nested, literal, matches};
-use crate::{Expressed, range_limit};
+use crate::{EmitResult, range_limit};
 use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
 use runi_model::ir::{Node, SourceNode};
 use runi_model::sql::Bindings;
@@ -13,8 +13,8 @@ use runi_model::types::DataType;
 
 /// The rules of a stage while they are collected.
 #[derive(Default)]
-pub(super) struct Checks<'c> {
-    pub(super) rules: Vec<Rule>,
+pub(super) struct StageChecks<'c> {
+    pub(super) rules: Vec<LoweredRule>,
     /// The items of a `select` for the rules that need no other rows of the stage.
     items: Vec<String>,
     /// The keys, with their positions in `rules`.
@@ -25,10 +25,10 @@ pub(super) struct Checks<'c> {
     unless: Option<String>,
 }
 
-impl<'c> Checks<'c> {
+impl<'c> StageChecks<'c> {
     /// `is_broken` may be null, which passes.
     pub(super) fn add(&mut self, rule: String, on_fail: OnFail, is_broken: &str) {
-        let rule = Rule::new(rule, on_fail, &self.rules);
+        let rule = LoweredRule::new(rule, on_fail, &self.rules);
         let unless = self
             .unless
             .as_ref()
@@ -53,7 +53,7 @@ impl<'c> Checks<'c> {
         );
         self.keys.push((self.rules.len(), key));
         self.late.push(self.rules.len());
-        self.rules.push(Rule::new(
+        self.rules.push(LoweredRule::new(
             rule,
             key.on_fail.unwrap_or(contract.on_fail),
             &self.rules,
@@ -63,7 +63,7 @@ impl<'c> Checks<'c> {
     /// The query with `columns` and a column for each rule. `is_numbered` says whether the rows have the column [`ROW`].
     pub(super) fn query(
         &self,
-        mut layers: Layers,
+        mut layers: LayeredQuery,
         columns: Vec<String>,
         is_numbered: bool,
     ) -> String {
@@ -118,7 +118,7 @@ impl<'c> Checks<'c> {
     }
 }
 
-impl<'a> Lowering<'a> {
+impl<'a> PipelineLowering<'a> {
     /// The source against which references to a contract are checked.
     pub(super) fn source_with(&self, contract: &str) -> Option<&'a Node> {
         let has_it = |source: &SourceNode| {
@@ -136,11 +136,11 @@ impl<'a> Lowering<'a> {
     /// Adds the rules of a contract for `rows`. `present` has a condition for each cell of a text source: whether it was not null.
     pub(super) fn contract<'c>(
         &mut self,
-        checks: &mut Checks<'c>,
+        checks: &mut StageChecks<'c>,
         contract: &'c Contract,
-        rows: &Rows,
+        rows: &ScriptRelation,
         present: &[(&str, String)],
-    ) -> Expressed<()> {
+    ) -> EmitResult<()> {
         for field in &contract.fields {
             let ty = &rows
                 .schema
@@ -204,12 +204,12 @@ impl<'a> Lowering<'a> {
 
     fn field<'c>(
         &self,
-        checks: &mut Checks<'c>,
+        checks: &mut StageChecks<'c>,
         contract: &Contract,
         field: &'c Field,
         ty: &DataType,
         present: Option<&str>,
-    ) -> Expressed<()> {
+    ) -> EmitResult<()> {
         let (column, rules) = (name(&field.name), &field.rules);
         let mut add = |id: &str, on_fail: Option<OnFail>, is_broken: String| {
             checks.add(
@@ -288,7 +288,7 @@ impl<'a> Lowering<'a> {
         Ok(())
     }
 
-    fn outside(&self, value: &str, ty: &DataType, range: &ValueRange) -> Expressed<String> {
+    fn outside(&self, value: &str, ty: &DataType, range: &ValueRange) -> EmitResult<String> {
         let mut parts: Vec<String> = is_float(ty)
             .then(|| format!("{value} = 'nan'"))
             .into_iter()

@@ -1,11 +1,13 @@
 //! Sinks: the checks of `Then` lines, routes, casts, contracts and masks, in this order.
 
-use super::rules::Checks;
-use super::{DELETED, Layers, Lowering, Output, OutputColumn, Rows, table_at};
+use super::rules::StageChecks;
+use super::{
+    DELETED, LayeredQuery, OutputColumn, OutputTable, PipelineLowering, ScriptRelation, table_at,
+};
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
-use crate::translate::{Scope, Seen, cast, is_float};
-use crate::{Expressed, conditions, nullable_schema};
+use crate::translate::{TranslationScope, TranslationState, cast, is_float};
+use crate::{EmitResult, conditions, nullable_schema};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
@@ -23,8 +25,8 @@ const QUARANTINE: [(&str, &str); 6] = [
 /// The table with the quarantined rows of all stages.
 pub(super) const QUARANTINED: &str = "runi:quarantine";
 
-impl<'a> Lowering<'a> {
-    pub(super) fn sinks(&mut self, node: &'a Node) -> Expressed<Vec<Output>> {
+impl<'a> PipelineLowering<'a> {
+    pub(super) fn sinks(&mut self, node: &'a Node) -> EmitResult<Vec<OutputTable>> {
         let pipeline = self.pipeline;
         let mut rows = self.node(node.id)?;
         let checks: Vec<_> = pipeline
@@ -70,12 +72,12 @@ impl<'a> Lowering<'a> {
     }
 
     /// A condition whose failure ends the run.
-    fn condition(&self, sql: &str, schema: &Schema) -> Expressed<String> {
+    fn condition(&self, sql: &str, schema: &Schema) -> EmitResult<String> {
         let (columns, seen) = (
             schema.names().map(name).collect::<Vec<_>>(),
-            Seen::default(),
+            TranslationState::default(),
         );
-        Scope::new(self.dialect, &columns, &seen).scalar(&resolve_expr(
+        TranslationScope::new(self.dialect, &columns, &seen).scalar(&resolve_expr(
             sql,
             schema,
             &self.pipeline.variables,
@@ -86,9 +88,9 @@ impl<'a> Lowering<'a> {
         &mut self,
         sink: &'a SinkNode,
         node: &Node,
-        input: &Rows,
+        input: &ScriptRelation,
         filter: &str,
-    ) -> Expressed<Output> {
+    ) -> EmitResult<OutputTable> {
         let stage = format!("sink:{}", sink.name);
         self.comment(format!("Sink {}: {}", sink.name, sink.location.path));
         self.settings(sink)?;
@@ -118,20 +120,20 @@ impl<'a> Lowering<'a> {
             &is_deleted.map_or_else(|| "false".to_owned(), |sql| format!("{sql} is true")),
             DELETED,
         ));
-        let mut layers = Layers::on(&input.name);
+        let mut layers = LayeredQuery::on(&input.name);
         if !filter.is_empty() {
             // A route must not be evaluated in rows that were rejected.
             layers.push(&format!("select * from {}", input.name), true);
         }
         layers.push(&(quote::select(&items, &layers.from) + filter), true);
 
-        let rows = Rows {
+        let rows = ScriptRelation {
             name: format!("{stage}:valid"),
             schema,
             source: input.source,
         };
         let record = self.record_of(&rows.schema, &node.sensitive);
-        let mut finite = Checks::default();
+        let mut finite = StageChecks::default();
         for column in sink.columns.iter().filter(|column| is_float(&column.ty)) {
             if matches!(sink.location.format, Format::Json { .. })
                 && !column.mask.as_ref().is_some_and(Mask::hides_infinity)
@@ -146,18 +148,18 @@ impl<'a> Lowering<'a> {
         }
         let columns = [rows.columns(), vec![name(DELETED)]].concat();
         if !finite.rules.is_empty() {
-            let passed = Rows {
+            let passed = ScriptRelation {
                 name: format!("{stage}:finite"),
                 ..rows.clone()
             };
             let query = finite.query(layers, columns.clone(), true);
-            layers = Layers::on(
+            layers = LayeredQuery::on(
                 &self
                     .gate(&stage, query, &finite.rules, passed, &record, &[DELETED])
                     .name,
             );
         }
-        let mut checks = Checks::default();
+        let mut checks = StageChecks::default();
         // A source has already checked unchanged rows against its own contract.
         let checked = if let NodeKind::Source(source) = &node.kind {
             source.contract.as_ref().map(|binding| &binding.hash)
@@ -187,7 +189,7 @@ impl<'a> Lowering<'a> {
         let masked = self.masked(sink, &rows.name)? + &order;
         self.gaps.at(&sink.origin);
         let (table, columns) = (table_at(&sink.location.path), self.output_columns(sink)?);
-        Ok(Output {
+        Ok(OutputTable {
             table,
             columns,
             rows: self.view(&stage, masked),
@@ -196,7 +198,7 @@ impl<'a> Lowering<'a> {
     }
 
     /// Lists the settings of a sink that a table does not have.
-    fn settings(&mut self, sink: &'a SinkNode) -> Expressed<()> {
+    fn settings(&mut self, sink: &'a SinkNode) -> EmitResult<()> {
         if sink.location.encryption_key().is_some() {
             self.gaps.at_mask(&sink.origin);
             return Err("`encryption_key=`".to_owned());
@@ -223,7 +225,7 @@ impl<'a> Lowering<'a> {
         Ok(())
     }
 
-    pub(super) fn output_columns(&self, sink: &SinkNode) -> Expressed<Vec<OutputColumn>> {
+    pub(super) fn output_columns(&self, sink: &SinkNode) -> EmitResult<Vec<OutputColumn>> {
         let column = |own: &SinkColumn| {
             Ok(OutputColumn {
                 name: own.name.clone(),
@@ -235,7 +237,7 @@ impl<'a> Lowering<'a> {
     }
 
     /// The outputs for the sinks with `on=invalid`. Without one, the quarantine has a table of its own, as it has a file in a run.
-    pub(super) fn quarantine_outputs(&mut self) -> Expressed<Vec<Output>> {
+    pub(super) fn quarantine_outputs(&mut self) -> EmitResult<Vec<OutputTable>> {
         let pipeline = self.pipeline;
         self.comment("The quarantine");
         let nothing: Vec<String> = QUARANTINE
@@ -286,7 +288,7 @@ impl<'a> Lowering<'a> {
         };
         Ok(targets
             .into_iter()
-            .map(|(table, mode)| Output {
+            .map(|(table, mode)| OutputTable {
                 table,
                 columns: columns(),
                 rows: rows.clone(),

@@ -1,12 +1,14 @@
 //! Sources: a table with the records as they were read, and the stage that converts and checks them.
 
 use super::cells::{from_json, from_text, shown};
-use super::rules::Checks;
-use super::{Layers, Lowering, OWN, Rows, Statement, has_nanoseconds, table_at};
+use super::rules::StageChecks;
+use super::{
+    LayeredQuery, OWN, PipelineLowering, ScriptRelation, ScriptStatement, has_nanoseconds, table_at,
+};
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::cast;
-use crate::{Expressed, check_source, refuse};
+use crate::{EmitResult, check_source, refuse};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::emit::TABLE_TO_FILL;
 use runi_model::graph::Graph;
@@ -20,7 +22,7 @@ const WITHHELD: &str =
 
 /// The form of the cells in the table of records.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Cells<'s> {
+enum CellEncoding<'s> {
     Text,
     Json,
     Typed,
@@ -44,9 +46,9 @@ fn reads_as_written(source: &Format, sink: &Format) -> bool {
     }
 }
 
-impl<'a> Lowering<'a> {
+impl<'a> PipelineLowering<'a> {
     /// Lowers each source after those that it refers to.
-    pub(super) fn sources(&mut self) -> Expressed<()> {
+    pub(super) fn sources(&mut self) -> EmitResult<()> {
         let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
             self.gaps.at(&first.origin);
@@ -70,7 +72,7 @@ impl<'a> Lowering<'a> {
         Ok(())
     }
 
-    fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
+    fn source(&mut self, node: &Node, source: &SourceNode) -> EmitResult<()> {
         check_source(self.pipeline, source)?;
         refuse(&[
             (
@@ -92,10 +94,13 @@ impl<'a> Lowering<'a> {
         let table = self.qualified(&format!("{}:raw", node.name));
         let cells = self.load(node, source, &table)?;
 
-        let (mut layers, mut checks, line) =
-            (Layers::on(&table), Checks::default(), name("runi:json"));
+        let (mut layers, mut checks, line) = (
+            LayeredQuery::on(&table),
+            StageChecks::default(),
+            name("runi:json"),
+        );
         let mut items = vec![name(ROW)];
-        if cells == Cells::Json {
+        if cells == CellEncoding::Json {
             layers.push(
                 &quote::select(
                     &[name(ROW), format!("runi_sql.json_value(line) as {line}")],
@@ -114,22 +119,22 @@ impl<'a> Lowering<'a> {
         }
         let mut present = Vec::new();
         for (index, column) in node.schema.columns.iter().enumerate() {
-            let cell = if cells == Cells::Json {
+            let cell = if cells == CellEncoding::Json {
                 self.dialect.json_field(&line, &column.name)
             } else {
                 name(&column.name)
             };
             let (value, is_present) = match cells {
-                Cells::Text if column.ty.is_textual() => (cell, None),
-                Cells::Text => (
+                CellEncoding::Text if column.ty.is_textual() => (cell, None),
+                CellEncoding::Text => (
                     from_text(self.dialect, &cell, &column.ty)?,
                     Some(format!("{cell} is not null")),
                 ),
-                Cells::Json => (
+                CellEncoding::Json => (
                     from_json(self.dialect, &cell, &column.ty)?,
                     Some(format!("runi_sql.json_kind({cell}) <> 'null'")),
                 ),
-                Cells::Typed => {
+                CellEncoding::Typed => {
                     let value = self.dialect.fit(
                         format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?),
                         &column.ty,
@@ -146,7 +151,7 @@ impl<'a> Lowering<'a> {
                     }
                     (value, None)
                 }
-                Cells::Written(sink) => {
+                CellEncoding::Written(sink) => {
                     let written = sink
                         .columns
                         .iter()
@@ -172,7 +177,7 @@ impl<'a> Lowering<'a> {
         }
         layers.push(&quote::select(&items, &layers.from), true);
 
-        let record = if cells == Cells::Json {
+        let record = if cells == CellEncoding::Json {
             let fields: Vec<_> = node
                 .schema
                 .names()
@@ -194,7 +199,7 @@ impl<'a> Lowering<'a> {
             )
         } else {
             let cell = |column: &Column| {
-                if cells == Cells::Text {
+                if cells == CellEncoding::Text {
                     name(&column.name)
                 } else {
                     shown(&name(&column.name), &column.ty, true)
@@ -211,7 +216,7 @@ impl<'a> Lowering<'a> {
             )
         };
         self.records.insert(node.id, (table, record));
-        let rows = Rows {
+        let rows = ScriptRelation {
             name: node.name.clone(),
             schema: node.schema.clone(),
             source: Some(node.id),
@@ -233,7 +238,12 @@ impl<'a> Lowering<'a> {
     }
 
     /// Fills the table of records.
-    fn load(&mut self, node: &Node, source: &SourceNode, table: &str) -> Expressed<Cells<'a>> {
+    fn load(
+        &mut self,
+        node: &Node,
+        source: &SourceNode,
+        table: &str,
+    ) -> EmitResult<CellEncoding<'a>> {
         let (location, stored) = (&source.location, table_at(&source.location.path));
         let is_read = |path: String| {
             let graph = Graph::new([
@@ -262,7 +272,7 @@ impl<'a> Lowering<'a> {
                         .to_owned(),
                 );
             }
-            Some(sink) => Cells::Written(sink),
+            Some(sink) => CellEncoding::Written(sink),
             None if sinks.any(|sink| is_read(sink.location.path.clone())) => {
                 return Err(
                     "a directory or a glob that contains the output of a selected scenario"
@@ -276,31 +286,31 @@ impl<'a> Lowering<'a> {
                 Some((statements, query)) => {
                     self.out
                         .statements
-                        .extend(statements.map(Statement::Native));
-                    self.out.statements.push(Statement::Table {
+                        .extend(statements.map(ScriptStatement::Native));
+                    self.out.statements.push(ScriptStatement::Table {
                         name: table.to_owned(),
                         query,
                     });
                     return Ok(match location.format {
-                        Format::Csv(_) => Cells::Text,
-                        Format::Json { .. } => Cells::Json,
-                        _ => Cells::Typed,
+                        Format::Csv(_) => CellEncoding::Text,
+                        Format::Json { .. } => CellEncoding::Json,
+                        _ => CellEncoding::Typed,
                     });
                 }
-                None => Cells::Typed,
+                None => CellEncoding::Typed,
             },
         };
-        if let (true, Cells::Written(sink)) = (source.previous, cells) {
+        if let (true, CellEncoding::Written(sink)) = (source.previous, cells) {
             let columns: Vec<String> = self
                 .output_columns(sink)?
                 .iter()
                 .map(|column| format!("{} {}", name(&column.name), column.ty))
                 .collect();
-            self.out.statements.push(Statement::Native(format!(
+            self.out.statements.push(ScriptStatement::Native(format!(
                 "create table if not exists {stored} ({});",
                 columns.join(", ")
             )));
-        } else if cells == Cells::Typed {
+        } else if cells == CellEncoding::Typed {
             let columns = node.schema.columns.iter().map(|column| {
                 Ok(format!(
                     "{} {}",
@@ -308,7 +318,7 @@ impl<'a> Lowering<'a> {
                     self.dialect.type_name(&column.ty)?
                 ))
             });
-            let columns = columns.collect::<Expressed<Vec<_>>>()?.join(", ");
+            let columns = columns.collect::<EmitResult<Vec<_>>>()?.join(", ");
             self.gaps.warn(
                 &TABLE_TO_FILL,
                 format!(
@@ -322,7 +332,7 @@ impl<'a> Lowering<'a> {
             name(ROW),
             quote::names(node.schema.names())
         );
-        self.out.statements.push(Statement::Table {
+        self.out.statements.push(ScriptStatement::Table {
             name: table.to_owned(),
             query,
         });

@@ -1,11 +1,11 @@
 //! Steps. Each guard and each action of a row-level step is a layer of its query.
 
-use super::rules::Checks;
-use super::{Layers, Lowering, Rows, Value};
+use super::rules::StageChecks;
+use super::{LayeredQuery, PipelineLowering, ScriptRelation, TranslatedExpr};
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
-use crate::translate::{Scope, Seen, bare};
-use crate::{Expressed, conditions, nullable_schema};
+use crate::translate::{TranslationScope, TranslationState, bare};
+use crate::{EmitResult, conditions, nullable_schema};
 use runi_engine::sql::resolved::{resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
 use runi_model::ir::{Node, NodeKind, QueryNode, RowAction, RowsNode};
@@ -20,14 +20,14 @@ const FAILED: &str = "runi:failed";
 const BEFORE: &str = "runi:before";
 
 /// A row-level step between two of its actions.
-struct State {
-    layers: Layers,
+struct RowStepState {
+    layers: LayeredQuery,
     schema: Schema,
     /// The columns of the script itself.
     own: Vec<&'static str>,
 }
 
-impl State {
+impl RowStepState {
     fn has(&self, column: &str) -> bool {
         self.own.contains(&column)
     }
@@ -80,7 +80,7 @@ impl State {
     }
 
     /// Marks the rows in which one of the values fails, so that no later layer evaluates anything in them.
-    fn guard<'v>(&mut self, values: impl IntoIterator<Item = &'v Value>) {
+    fn guard<'v>(&mut self, values: impl IntoIterator<Item = &'v TranslatedExpr>) {
         let fails: Vec<&str> = values
             .into_iter()
             .filter_map(|value| value.fails.as_deref())
@@ -106,8 +106,8 @@ impl State {
     }
 }
 
-impl Lowering<'_> {
-    pub(super) fn step(&mut self, node: &Node) -> Expressed<()> {
+impl PipelineLowering<'_> {
+    pub(super) fn step(&mut self, node: &Node) -> EmitResult<()> {
         let view = if node.contract.is_some() {
             format!("{}:unchecked", node.name)
         } else {
@@ -145,10 +145,10 @@ impl Lowering<'_> {
                 "The contract {} of {}",
                 binding.contract.name, node.name
             ));
-            let mut checks = Checks::default();
+            let mut checks = StageChecks::default();
             self.contract(&mut checks, &binding.contract, &rows, &[])?;
             let query = checks.query(
-                Layers::on(&rows.name),
+                LayeredQuery::on(&rows.name),
                 rows.columns(),
                 rows.source.is_some(),
             );
@@ -157,7 +157,7 @@ impl Lowering<'_> {
                 &format!("{}:contract", node.name),
                 query,
                 &checks.rules,
-                Rows {
+                ScriptRelation {
                     name: node.name.clone(),
                     ..rows
                 },
@@ -169,7 +169,12 @@ impl Lowering<'_> {
         Ok(())
     }
 
-    fn query(&mut self, node: &Node, view: String, query: &QueryNode) -> Expressed<Rows> {
+    fn query(
+        &mut self,
+        node: &Node,
+        view: String,
+        query: &QueryNode,
+    ) -> EmitResult<ScriptRelation> {
         self.comment(format!("Step {}", node.name));
         let (mut schemas, mut views) = (Vec::new(), Vec::new());
         for (called, id) in &query.views {
@@ -177,7 +182,7 @@ impl Lowering<'_> {
             schemas.push((called.clone(), rows.schema));
             views.push((called.clone(), rows.name));
         }
-        let (relation, seen) = (resolve_query(query, &schemas)?, Seen::default());
+        let (relation, seen) = (resolve_query(query, &schemas)?, TranslationState::default());
         let schema = nullable_schema(
             node.schema
                 .names()
@@ -185,19 +190,19 @@ impl Lowering<'_> {
         );
         self.check_columns(&schema)?;
         let names: Vec<String> = schema.names().map(str::to_owned).collect();
-        let sql = Scope {
+        let sql = TranslationScope {
             views: &views,
-            ..Scope::new(self.dialect, &[], &seen)
+            ..TranslationScope::new(self.dialect, &[], &seen)
         }
         .query(&relation, &names)?;
         if query.then.is_empty() {
-            return Ok(Rows {
+            return Ok(ScriptRelation {
                 name: self.view(&view, sql),
                 schema,
                 source: None,
             });
         }
-        let rows = Rows {
+        let rows = ScriptRelation {
             name: self.view(&format!("{}:select", node.name), sql),
             schema,
             source: None,
@@ -218,11 +223,11 @@ impl Lowering<'_> {
         stage: &str,
         view: String,
         step: &RowsNode,
-        input: &Rows,
+        input: &ScriptRelation,
         sensitive: &[String],
-    ) -> Expressed<Rows> {
-        let mut state = State {
-            layers: Layers::on(&input.name),
+    ) -> EmitResult<ScriptRelation> {
+        let mut state = RowStepState {
+            layers: LayeredQuery::on(&input.name),
             schema: input.schema.clone(),
             own: input.source.map(|_| ROW).into_iter().collect(),
         };
@@ -245,7 +250,7 @@ impl Lowering<'_> {
         for action in &step.actions {
             self.action(&mut state, action, step)?;
         }
-        let mut checks = Checks::default();
+        let mut checks = StageChecks::default();
         if state.has(FAILED) {
             // A row that cannot be evaluated has no value, so `warn` also quarantines it.
             checks.add(
@@ -255,7 +260,7 @@ impl Lowering<'_> {
             );
         }
         for then in &step.then {
-            let Value { sql, fails, .. } = self.value(
+            let TranslatedExpr { sql, fails, .. } = self.value(
                 &then.sql,
                 &state.schema,
                 &step.bindings,
@@ -279,13 +284,13 @@ impl Lowering<'_> {
                 )
             });
         }
-        let rows = Rows {
+        let rows = ScriptRelation {
             name: view,
             schema: state.schema.clone(),
             source: input.source,
         };
         if checks.rules.is_empty() {
-            return Ok(Rows {
+            return Ok(ScriptRelation {
                 name: self.view(&rows.name, state.layers.finish(&rows.columns())),
                 ..rows
             });
@@ -309,7 +314,12 @@ impl Lowering<'_> {
         ))
     }
 
-    fn action(&mut self, state: &mut State, action: &RowAction, step: &RowsNode) -> Expressed<()> {
+    fn action(
+        &mut self,
+        state: &mut RowStepState,
+        action: &RowAction,
+        step: &RowsNode,
+    ) -> EmitResult<()> {
         match action {
             RowAction::Assign(assignments) => self.assign(state, assignments, step)?,
             RowAction::Rename(pairs) => {
@@ -354,10 +364,10 @@ impl Lowering<'_> {
 
     fn assign(
         &mut self,
-        state: &mut State,
+        state: &mut RowStepState,
         assignments: &[(String, String)],
         step: &RowsNode,
-    ) -> Expressed<()> {
+    ) -> EmitResult<()> {
         let mut values = Vec::new();
         for (column, sql) in assignments {
             // The other rows keep their values, so the column keeps its type. The same holds for `null`, which has no type.
@@ -372,7 +382,7 @@ impl Lowering<'_> {
         }
         state.guard(&values);
         let mut items = Vec::new();
-        for ((column, _), Value { sql, ty, .. }) in assignments.iter().zip(values) {
+        for ((column, _), TranslatedExpr { sql, ty, .. }) in assignments.iter().zip(values) {
             let old = state
                 .schema
                 .columns

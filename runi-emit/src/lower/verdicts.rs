@@ -1,15 +1,15 @@
 //! `@quality` and `@assert`, which end the script before it changes an output.
 
-use super::Lowering;
+use super::PipelineLowering;
 use super::sinks::QUARANTINED;
-use crate::Expressed;
+use crate::EmitResult;
 use crate::quote;
-use crate::translate::{Scope, Seen};
+use crate::translate::{TranslationScope, TranslationState};
 use runi_engine::sql::resolved::resolve_assertion;
 use runi_model::ir::NodeKind;
 
-impl Lowering<'_> {
-    pub(super) fn verdicts(&mut self) -> Expressed<()> {
+impl PipelineLowering<'_> {
+    pub(super) fn verdicts(&mut self) -> EmitResult<()> {
         let pipeline = self.pipeline;
         for quality in &pipeline.quality {
             let sources = pipeline.nodes.iter().filter(|node| {
@@ -48,7 +48,8 @@ impl Lowering<'_> {
                 .map(|(function, view)| self.count(function, view))
                 .collect();
             let condition =
-                Scope::new(self.dialect, &counts, &Seen::default()).scalar(&condition)?;
+                TranslationScope::new(self.dialect, &counts, &TranslationState::default())
+                    .scalar(&condition)?;
             self.require(
                 condition,
                 &format!("the assertion `{}` does not hold", assert.condition.title),

@@ -1,6 +1,6 @@
 //! Rust code in the layout of rustfmt. Texts come from a workspace, whose author may try to inject code, so they only become literals.
 
-use crate::Expressed;
+use crate::EmitResult;
 use crate::quote::one_line;
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
@@ -16,19 +16,19 @@ const RESERVED: &str = "abstract as async await become box break const continue 
     virtual where while yield aux con nul prn decimal list record local_timestamp utc_timestamp main";
 
 #[derive(Clone)]
-pub(super) enum Code {
+pub(super) enum RustCode {
     Word(String),
     /// The text before the items, the items, and the text after them.
-    Group(String, Vec<Code>, &'static str),
+    Group(String, Vec<RustCode>, &'static str),
 }
 
-impl<T: Into<String>> From<T> for Code {
+impl<T: Into<String>> From<T> for RustCode {
     fn from(word: T) -> Self {
         Self::Word(word.into())
     }
 }
 
-impl Code {
+impl RustCode {
     pub(super) fn call(function: &str, arguments: Vec<Self>) -> Self {
         Self::Group(format!("{function}("), arguments, ")")
     }
@@ -103,7 +103,7 @@ impl Code {
     }
 }
 
-pub(super) fn text(text: &str) -> Code {
+pub(super) fn text(text: &str) -> RustCode {
     if text.contains(['"', '\\']) && one_line(text) == text {
         raw(text)
     } else {
@@ -112,12 +112,12 @@ pub(super) fn text(text: &str) -> Code {
     .into()
 }
 
-pub(super) fn texts<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> Code {
-    Code::list(items.into_iter().map(|item| text(item.as_ref())).collect())
+pub(super) fn texts<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> RustCode {
+    RustCode::list(items.into_iter().map(|item| text(item.as_ref())).collect())
 }
 
 /// SQL that this crate has written. Its line breaks are never inside of quotes, and it has no other control characters.
-pub(super) fn query(sql: &str) -> Code {
+pub(super) fn query(sql: &str) -> RustCode {
     if sql.contains('\n') {
         raw(&sql.replace('\n', "\n        ")).into()
     } else {
@@ -146,9 +146,9 @@ pub(super) fn comment(text: &str) -> String {
 
 /// Gives out names for modules and functions, which are also safe as names of files.
 #[derive(Clone, Default)]
-pub(super) struct Names(BTreeSet<String>);
+pub(super) struct IdentifierAllocator(BTreeSet<String>);
 
-impl Names {
+impl IdentifierAllocator {
     pub(super) fn add(&mut self, wanted: &str) -> String {
         let words: Vec<&str> = wanted
             .split(|c: char| !c.is_ascii_alphanumeric())
@@ -172,7 +172,7 @@ impl Names {
     }
 }
 
-pub(super) fn data_type(ty: &DataType) -> Expressed<Code> {
+pub(super) fn data_type(ty: &DataType) -> EmitResult<RustCode> {
     Ok(match ty {
         DataType::String | DataType::Enum(_) => "Text".into(),
         DataType::Date => "Date32".into(),
@@ -189,14 +189,14 @@ pub(super) fn data_type(ty: &DataType) -> Expressed<Code> {
             )
             .into()
         }
-        DataType::List(item) => Code::call("list", vec![data_type(item)?]),
+        DataType::List(item) => RustCode::call("list", vec![data_type(item)?]),
         DataType::Struct(fields) => {
             let fields = fields
                 .iter()
-                .map(|(name, ty)| Ok(Code::tuple(vec![text(name), data_type(ty)?])));
-            Code::call(
+                .map(|(name, ty)| Ok(RustCode::tuple(vec![text(name), data_type(ty)?])));
+            RustCode::call(
                 "record",
-                vec![Code::list(fields.collect::<Expressed<_>>()?)],
+                vec![RustCode::list(fields.collect::<EmitResult<_>>()?)],
             )
         }
         // Arrow has the same names for these.

@@ -1,10 +1,10 @@
 //! A function for each contract. Its rules have the order of `ContractRules` in the engine.
 
-use super::code::{self, Code, Names, text, texts};
+use super::code::{self, IdentifierAllocator, RustCode, text, texts};
 use super::sql::{expression, literal, name};
 use crate::quote::{self, one_line};
 use crate::translate::is_float;
-use crate::{Expressed, nullable_schema, range_limit};
+use crate::{EmitResult, nullable_schema, range_limit};
 use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
 use runi_model::ir::ContractBinding;
 use runi_model::name::snake_case;
@@ -13,24 +13,24 @@ use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 
 #[derive(Clone, Default)]
-pub(super) struct Contracts {
-    names: Names,
+pub(super) struct ContractFunctions {
+    names: IdentifierAllocator,
     /// The name and the body of each function, after its comment.
     functions: Vec<(String, String, String)>,
 }
 
 /// The support module has the same names for them.
-pub(super) fn policy(on_fail: OnFail) -> Code {
+pub(super) fn policy(on_fail: OnFail) -> RustCode {
     format!("{on_fail:?}").into()
 }
 
-impl Contracts {
+impl ContractFunctions {
     /// The call of its function, for rows with the types of its fields, or else with those of `schema`.
     pub(super) fn of(
         &mut self,
         binding: &ContractBinding,
         schema: Option<&Schema>,
-    ) -> Expressed<String> {
+    ) -> EmitResult<String> {
         let contract = &binding.contract;
         let schema = nullable_schema(contract.fields.iter().map(|field| {
             let column = schema.and_then(|schema| schema.get(&field.name));
@@ -40,7 +40,7 @@ impl Contracts {
             )
         }));
         let mut body =
-            Code::call("Contract::new", vec![text(&binding.id())]).binding("mut it", ";");
+            RustCode::call("Contract::new", vec![text(&binding.id())]).binding("mut it", ";");
         for (field, column) in contract.fields.iter().zip(&schema.columns) {
             body += &field_rules(contract, field, &column.ty)?;
         }
@@ -83,7 +83,7 @@ impl Contracts {
     }
 
     /// The same for a source without a contract.
-    pub(super) fn columns(&mut self, source: &str, schema: &Schema) -> Expressed<String> {
+    pub(super) fn columns(&mut self, source: &str, schema: &Schema) -> EmitResult<String> {
         let mut body = "    let mut it = Contract::default();\n".to_owned();
         for column in &schema.columns {
             body += &line(
@@ -132,16 +132,16 @@ impl Contracts {
     }
 }
 
-fn line(method: &str, arguments: Vec<Code>) -> String {
-    Code::call(&format!("it.{method}"), arguments).statement(";")
+fn line(method: &str, arguments: Vec<RustCode>) -> String {
+    RustCode::call(&format!("it.{method}"), arguments).statement(";")
 }
 
 fn key(contract: &Contract, key: &Key) -> String {
-    let order = || vec![Code::option(key.order.as_deref().map(text))];
+    let order = || vec![RustCode::option(key.order.as_deref().map(text))];
     let duplicates = match key.duplicates {
         Duplicates::RejectAll => "Duplicates::RejectAll".into(),
-        Duplicates::KeepFirst => Code::call("Duplicates::KeepFirst", order()),
-        Duplicates::KeepLast => Code::call("Duplicates::KeepLast", order()),
+        Duplicates::KeepFirst => RustCode::call("Duplicates::KeepFirst", order()),
+        Duplicates::KeepLast => RustCode::call("Duplicates::KeepLast", order()),
     };
     line(
         if key.primary { "key" } else { "unique" },
@@ -153,7 +153,7 @@ fn key(contract: &Contract, key: &Key) -> String {
     )
 }
 
-fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> Expressed<String> {
+fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<String> {
     let (column, rules, own) = (name(&field.name)?, &field.rules, || text(&field.name));
     let policy = |on_fail: Option<OnFail>| policy(on_fail.unwrap_or(contract.on_fail));
     let rule = |id: &str, condition: &str, on_fail| {
@@ -214,7 +214,7 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> Expressed<S
     Ok(lines)
 }
 
-fn inside(value: &str, ty: &DataType, range: &ValueRange) -> Expressed<String> {
+fn inside(value: &str, ty: &DataType, range: &ValueRange) -> EmitResult<String> {
     let mut parts: Vec<String> = is_float(ty)
         .then(|| format!("not isnan({value})"))
         .into_iter()

@@ -14,8 +14,8 @@ mod sinks;
 mod sql;
 
 use crate::quote::one_line;
-use crate::{Gap, in_order};
-use code::{Code, Names};
+use crate::{EmitGap, in_order};
+use code::{IdentifierAllocator, RustCode};
 use runi_model::ir::Pipeline;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,17 +29,17 @@ const SUPPORT: [(&str, &str); 14] = support![
 ];
 
 #[derive(Debug, Clone)]
-pub struct Crate {
+pub struct GeneratedCrate {
     /// The texts by their relative paths, which consist of ASCII letters, digits, `_`, `.` and `/`.
     pub files: BTreeMap<String, String>,
     /// The README lists them, too.
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<EmitGap>,
 }
 
 /// The crate for pipelines in any order. Those with an interval must be the result of [`Pipeline::during`].
 #[must_use]
-pub fn rust(pipelines: &[Pipeline]) -> Crate {
-    let mut contracts = contracts::Contracts::default();
+pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
+    let mut contracts = contracts::ContractFunctions::default();
     let (modules, gaps) = in_order(pipelines, |pipeline| {
         // A refused scenario must not leave a function that nothing calls.
         let mut with_own = contracts.clone();
@@ -49,10 +49,10 @@ pub fn rust(pipelines: &[Pipeline]) -> Crate {
     });
     let mut files: BTreeMap<String, String> = fixed_files().collect();
     let (mut names, mut entries, mut declarations) =
-        (Names::default(), Vec::new(), BTreeSet::new());
+        (IdentifierAllocator::default(), Vec::new(), BTreeSet::new());
     for module in &modules {
         let name = names.add(&module.slug);
-        entries.push(Code::tuple(vec![
+        entries.push(RustCode::tuple(vec![
             code::text(&module.slug),
             format!("scenarios::{name}::run").into(),
         ]));
@@ -69,14 +69,14 @@ pub fn rust(pipelines: &[Pipeline]) -> Crate {
         format!("//! A module for each scenario.\n{declarations}"),
     );
     files.insert("src/contracts.rs".to_owned(), contracts.file());
-    let main = Code::call("support::main", vec![Code::list(entries)]).statement("");
+    let main = RustCode::call("support::main", vec![RustCode::list(entries)]).statement("");
     let head = "//! Runs the scenarios in this order: all, or those that the command line names.\n\nmod contracts;\nmod scenarios;";
     files.insert(
         "src/main.rs".to_owned(),
         format!("{head}\n\nfn main() -> std::process::ExitCode {{\n{main}}}\n"),
     );
     files.insert("README.md".to_owned(), readme(&modules, &gaps));
-    Crate { files, gaps }
+    GeneratedCrate { files, gaps }
 }
 
 fn fixed_files() -> impl Iterator<Item = (String, String)> {
@@ -111,7 +111,7 @@ fn fixed_files() -> impl Iterator<Item = (String, String)> {
         .chain(changed)
 }
 
-fn readme(modules: &[scenario::Module], gaps: &[Gap]) -> String {
+fn readme(modules: &[scenario::ScenarioModule], gaps: &[EmitGap]) -> String {
     // Indented lines are code, so names from the workspace cannot become links or HTML.
     let section = |title: &str, lines: Vec<String>| {
         let lines: String = lines
@@ -140,7 +140,7 @@ fn readme(modules: &[scenario::Module], gaps: &[Gap]) -> String {
         ),
         section(
             "What this crate lacks",
-            gaps.iter().map(Gap::to_string).collect(),
+            gaps.iter().map(EmitGap::to_string).collect(),
         ),
     ]
     .concat()

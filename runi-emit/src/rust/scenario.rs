@@ -1,12 +1,12 @@
 //! The module of a scenario: its sources, steps, sinks and verdicts, from top to bottom.
 
-use super::code::{self, Code, comment, text, texts};
-use super::contracts::{Contracts, policy};
+use super::code::{self, RustCode, comment, text, texts};
+use super::contracts::{ContractFunctions, policy};
 use super::sinks::format;
 use super::sql::{self, expression};
-use crate::gaps::Gaps;
+use crate::gaps::GapCollector;
 use crate::quote::one_line;
-use crate::{Expressed, Gap, check_source, nullable_schema};
+use crate::{EmitGap, EmitResult, check_source, nullable_schema};
 use runi_engine::sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
 use runi_model::ir::{
@@ -17,7 +17,7 @@ use runi_model::sql::Bindings;
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
-pub(super) struct Module {
+pub(super) struct ScenarioModule {
     pub(super) slug: String,
     pub(super) text: String,
     /// The environment variable with the key for masks.
@@ -26,26 +26,26 @@ pub(super) struct Module {
 
 /// The last view of a node, which has the rows that keep all of its rules.
 #[derive(Clone)]
-pub(super) struct View {
+pub(super) struct NodeView {
     pub(super) name: String,
     pub(super) schema: Schema,
 }
 
-pub(super) struct Writer<'a> {
+pub(super) struct ScenarioWriter<'a> {
     pub(super) pipeline: &'a Pipeline,
-    pub(super) contracts: &'a mut Contracts,
+    pub(super) contracts: &'a mut ContractFunctions,
     pub(super) body: String,
     pub(super) key_variable: Option<String>,
-    pub(super) gaps: Gaps<'a>,
-    views: BTreeMap<NodeId, View>,
+    pub(super) gaps: GapCollector<'a>,
+    views: BTreeMap<NodeId, NodeView>,
 }
 
 pub(super) fn write(
     pipeline: &Pipeline,
-    contracts: &mut Contracts,
-) -> Result<(Module, Vec<Gap>), Gap> {
-    let gaps = Gaps::new("crate", &pipeline.origin);
-    let mut writer = Writer {
+    contracts: &mut ContractFunctions,
+) -> Result<(ScenarioModule, Vec<EmitGap>), EmitGap> {
+    let gaps = GapCollector::new("crate", &pipeline.origin);
+    let mut writer = ScenarioWriter {
         pipeline,
         contracts,
         body: String::new(),
@@ -61,7 +61,7 @@ pub(super) fn write(
         writer.body
     );
     Ok((
-        Module {
+        ScenarioModule {
             slug: pipeline.slug.clone(),
             text,
             key_variable: writer.key_variable,
@@ -70,8 +70,8 @@ pub(super) fn write(
     ))
 }
 
-impl Writer<'_> {
-    fn pipeline(&mut self) -> Expressed<()> {
+impl ScenarioWriter<'_> {
+    fn pipeline(&mut self) -> EmitResult<()> {
         let pipeline = self.pipeline;
         self.call("run.title", vec![text(&pipeline.scenario)]);
         if pipeline.raw_quarantine {
@@ -103,13 +103,13 @@ impl Writer<'_> {
         Ok(())
     }
 
-    pub(super) fn call(&mut self, function: &str, arguments: Vec<Code>) {
-        self.body += &Code::call(function, arguments).statement(";");
+    pub(super) fn call(&mut self, function: &str, arguments: Vec<RustCode>) {
+        self.body += &RustCode::call(function, arguments).statement(";");
     }
 
     /// A call that can fail.
-    pub(super) fn attempt(&mut self, function: &str, arguments: Vec<Code>) {
-        self.body += &Code::call(function, arguments).statement("?;");
+    pub(super) fn attempt(&mut self, function: &str, arguments: Vec<RustCode>) {
+        self.body += &RustCode::call(function, arguments).statement("?;");
     }
 
     pub(super) fn section(&mut self, title: &str) {
@@ -140,7 +140,7 @@ impl Writer<'_> {
         }
     }
 
-    pub(super) fn view(&self, id: NodeId) -> Expressed<View> {
+    pub(super) fn view(&self, id: NodeId) -> EmitResult<NodeView> {
         self.views.get(&id).cloned().ok_or_else(|| {
             format!(
                 "the order in which `{}` is read",
@@ -150,7 +150,7 @@ impl Writer<'_> {
     }
 
     /// Reads each source after those that it refers to.
-    fn sources(&mut self) -> Expressed<()> {
+    fn sources(&mut self) -> EmitResult<()> {
         let mut open: Vec<(&Node, &SourceNode)> = self.pipeline.sources().collect();
         while let Some((first, _)) = open.first() {
             self.gaps.at(&first.origin);
@@ -177,14 +177,14 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn source(&mut self, node: &Node, source: &SourceNode) -> Expressed<()> {
+    fn source(&mut self, node: &Node, source: &SourceNode) -> EmitResult<()> {
         check_source(self.pipeline, source)?;
         if node.schema.columns.is_empty() {
             return Err("the columns of this source".to_owned());
         }
         self.heading(node, "Source", None);
         let format = format(&source.location, &mut self.body)?;
-        let new = Code::call(
+        let new = RustCode::call(
             "Source::new",
             vec![text(&node.name), text(&source.location.path), format],
         );
@@ -212,7 +212,7 @@ impl Writer<'_> {
         }
         self.views.insert(
             node.id,
-            View {
+            NodeView {
                 name: node.name.clone(),
                 schema: node.schema.clone(),
             },
@@ -220,7 +220,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn validated(&mut self, node: &Node, view: View) -> Expressed<View> {
+    fn validated(&mut self, node: &Node, view: NodeView) -> EmitResult<NodeView> {
         let Some(binding) = &node.contract else {
             return Ok(view);
         };
@@ -232,14 +232,14 @@ impl Writer<'_> {
             "run.validate",
             vec![text(&name), text(&view.name), format!("&{contract}").into()],
         );
-        Ok(View { name, ..view })
+        Ok(NodeView { name, ..view })
     }
 
-    fn query(&mut self, node: &Node, query: &QueryNode) -> Expressed<View> {
+    fn query(&mut self, node: &Node, query: &QueryNode) -> EmitResult<NodeView> {
         self.heading(node, "Step", query.uses.as_deref());
         let (mut schemas, mut views) = (Vec::new(), Vec::new());
         for (called, id) in &query.views {
-            let View { name, schema } = self.view(*id)?;
+            let NodeView { name, schema } = self.view(*id)?;
             schemas.push((called.clone(), schema));
             views.push((called.clone(), name));
         }
@@ -257,7 +257,7 @@ impl Writer<'_> {
                 .names()
                 .zip(relation.columns.iter().map(|(_, ty)| ty)),
         );
-        let view = View {
+        let view = NodeView {
             name: node.name.clone(),
             schema,
         };
@@ -273,12 +273,12 @@ impl Writer<'_> {
     /// Adds a step that only checks conditions, if there are any.
     pub(super) fn checked(
         &mut self,
-        view: View,
+        view: NodeView,
         stage: &str,
         then: Vec<Condition>,
         on_fail: OnFail,
         bindings: &Bindings,
-    ) -> Expressed<View> {
+    ) -> EmitResult<NodeView> {
         let step = crate::conditions(then, on_fail, bindings);
         if step.then.is_empty() {
             Ok(view)
@@ -287,10 +287,10 @@ impl Writer<'_> {
         }
     }
 
-    fn rows(&mut self, name: String, input: &View, step: &RowsNode) -> Expressed<View> {
+    fn rows(&mut self, name: String, input: &NodeView, step: &RowsNode) -> EmitResult<NodeView> {
         let mut schema = input.schema.clone();
         let is_empty = step.when.is_empty() && step.actions.is_empty() && step.then.is_empty();
-        let begin = Code::call(
+        let begin = RustCode::call(
             "run.step",
             vec![text(&name), text(&input.name), policy(step.on_fail)],
         );
@@ -318,8 +318,8 @@ impl Writer<'_> {
                     }
                     let pairs = pairs
                         .iter()
-                        .map(|(old, new)| Code::tuple(vec![text(old), text(new)]));
-                    self.attempt("step.rename", vec![Code::list(pairs.collect())]);
+                        .map(|(old, new)| RustCode::tuple(vec![text(old), text(new)]));
+                    self.attempt("step.rename", vec![RustCode::list(pairs.collect())]);
                 }
                 RowAction::DropColumns(dropped) => {
                     schema
@@ -350,7 +350,7 @@ impl Writer<'_> {
             );
         }
         self.attempt("step.finish", Vec::new());
-        Ok(View { name, schema })
+        Ok(NodeView { name, schema })
     }
 
     fn assign(
@@ -358,7 +358,7 @@ impl Writer<'_> {
         schema: &mut Schema,
         assignments: &[(String, String)],
         step: &RowsNode,
-    ) -> Expressed<()> {
+    ) -> EmitResult<()> {
         let (before, mut pairs) = (schema.clone(), Vec::new());
         for (column, sql) in assignments {
             // The other rows keep their values, so the column keeps its type. The same holds for `null`, which has no type.
@@ -383,13 +383,15 @@ impl Writer<'_> {
             [pair] => self.attempt("step.set", pair.clone()),
             _ => self.attempt(
                 "step.set_together",
-                vec![Code::list(pairs.into_iter().map(Code::tuple).collect())],
+                vec![RustCode::list(
+                    pairs.into_iter().map(RustCode::tuple).collect(),
+                )],
             ),
         }
         Ok(())
     }
 
-    fn verdicts(&mut self) -> Expressed<()> {
+    fn verdicts(&mut self) -> EmitResult<()> {
         let pipeline = self.pipeline;
         if !pipeline.quality.is_empty() || !pipeline.asserts.is_empty() {
             self.section("No output changes unless these hold.");
@@ -428,7 +430,7 @@ impl Writer<'_> {
             };
             let condition = sql::over(
                 &condition,
-                &counts.iter().map(count).collect::<Expressed<Vec<_>>>()?,
+                &counts.iter().map(count).collect::<EmitResult<Vec<_>>>()?,
             )?;
             self.attempt(
                 "run.assert",

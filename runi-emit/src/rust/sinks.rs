@@ -1,9 +1,9 @@
 //! Sinks with their routes, masks and modes, and the formats of files.
 
-use super::code::{self, Code, text, texts};
-use super::scenario::{View, Writer};
+use super::code::{self, RustCode, text, texts};
+use super::scenario::{NodeView, ScenarioWriter};
 use super::sql::expression;
-use crate::{Expressed, refuse};
+use crate::{EmitResult, refuse};
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{
     Compression, Csv, Format, Location, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode,
@@ -11,7 +11,7 @@ use runi_model::ir::{
 use runi_model::types::DataType;
 
 /// The value of a `Format`, after the statements in `body` that it needs.
-pub(super) fn format(location: &Location, body: &mut String) -> Expressed<Code> {
+pub(super) fn format(location: &Location, body: &mut String) -> EmitResult<RustCode> {
     let compression = |compression: Compression| format!("Compression::{compression:?}");
     Ok(match &location.format {
         Format::Postgres { .. } | Format::Database { .. } => {
@@ -37,10 +37,10 @@ pub(super) fn format(location: &Location, body: &mut String) -> Expressed<Code> 
         Format::Arrow => "Format::Arrow".into(),
         Format::Delta => "Format::Delta".into(),
         Format::Json { compression: own } => {
-            Code::call("Format::Json", vec![compression(*own).into()])
+            RustCode::call("Format::Json", vec![compression(*own).into()])
         }
         Format::Csv(csv) if *csv == Csv::default() => {
-            Code::call("Format::Csv", vec!["Csv::default()".into()])
+            RustCode::call("Format::Csv", vec!["Csv::default()".into()])
         }
         Format::Csv(csv) => {
             let byte = |byte: u8| {
@@ -57,7 +57,7 @@ pub(super) fn format(location: &Location, body: &mut String) -> Expressed<Code> 
                 format!("nulls: {}", texts(&csv.nulls).flat()),
                 format!("compression: {}", compression(csv.compression)),
             ];
-            *body += &Code::Group("Csv { ".to_owned(), fields.map(Code::from).into(), " }")
+            *body += &RustCode::Group("Csv { ".to_owned(), fields.map(RustCode::from).into(), " }")
                 .binding("csv", ";")
                 .replace("{ \n", "{\n")
                 .replace("\n     }", "\n    }");
@@ -66,8 +66,8 @@ pub(super) fn format(location: &Location, body: &mut String) -> Expressed<Code> 
     })
 }
 
-impl<'a> Writer<'a> {
-    pub(super) fn sinks(&mut self) -> Expressed<()> {
+impl<'a> ScenarioWriter<'a> {
+    pub(super) fn sinks(&mut self) -> EmitResult<()> {
         let pipeline = self.pipeline;
         for node in &pipeline.nodes {
             let checks: Vec<_> = pipeline
@@ -102,7 +102,7 @@ impl<'a> Writer<'a> {
                     .iter()
                     .filter_map(|column| Some((column, column.mask.as_ref()?)))
                 {
-                    calls.push(Code::call(
+                    calls.push(RustCode::call(
                         "sink.mask",
                         vec![text(&column.name), self.mask(column, mask)?],
                     ));
@@ -122,10 +122,10 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn route(&mut self, sink: &'a SinkNode, view: &View) -> Expressed<Vec<Code>> {
+    fn route(&mut self, sink: &'a SinkNode, view: &NodeView) -> EmitResult<Vec<RustCode>> {
         self.gaps.at(&sink.origin);
         let condition = |method: &str, sql: &str| {
-            Ok::<_, String>(Code::call(
+            Ok::<_, String>(RustCode::call(
                 method,
                 vec![text(
                     &expression(sql, &view.schema, &self.pipeline.variables, None)?.0,
@@ -134,7 +134,7 @@ impl<'a> Writer<'a> {
         };
         let route = match &sink.route {
             Route::When(sql) => Some(condition("sink.when", sql)?),
-            Route::Otherwise => Some(Code::call("sink.otherwise", Vec::new())),
+            Route::Otherwise => Some(RustCode::call("sink.otherwise", Vec::new())),
             Route::All | Route::Invalid => None,
         };
         Ok(route
@@ -148,7 +148,7 @@ impl<'a> Writer<'a> {
             .collect())
     }
 
-    fn columns(&mut self, sink: &SinkNode, node: &Node) -> Expressed<Vec<Code>> {
+    fn columns(&mut self, sink: &SinkNode, node: &Node) -> EmitResult<Vec<RustCode>> {
         let own: Vec<_> = sink
             .columns
             .iter()
@@ -163,13 +163,13 @@ impl<'a> Writer<'a> {
                 .map(|field| (&field.name, &field.ty))
                 .eq(own.clone())
         }) {
-            Some(binding) => calls.push(Code::call(
+            Some(binding) => calls.push(RustCode::call(
                 "sink.columns_of",
                 vec![format!("&{}", self.contracts.of(binding, None)?).into()],
             )),
             None => {
                 for (name, ty) in own {
-                    calls.push(Code::call(
+                    calls.push(RustCode::call(
                         "sink.column",
                         vec![text(name), code::data_type(ty)?],
                     ));
@@ -182,7 +182,7 @@ impl<'a> Writer<'a> {
             .filter(|column| !column.nullable && column.ty != DataType::Null)
             .collect();
         if !not_null.is_empty() {
-            calls.push(Code::call(
+            calls.push(RustCode::call(
                 "sink.not_null",
                 vec![texts(not_null.iter().map(|column| &column.name))],
             ));
@@ -198,7 +198,7 @@ impl<'a> Writer<'a> {
             .as_ref()
             .filter(|binding| Some(&binding.hash) != checked)
         {
-            calls.push(Code::call(
+            calls.push(RustCode::call(
                 "sink.check",
                 vec![self.contracts.of(binding, None)?.into()],
             ));
@@ -206,7 +206,7 @@ impl<'a> Writer<'a> {
         Ok(calls)
     }
 
-    fn mask(&mut self, column: &SinkColumn, mask: &Mask) -> Expressed<Code> {
+    fn mask(&mut self, column: &SinkColumn, mask: &Mask) -> EmitResult<RustCode> {
         let is_countable = column.ty.is_integer()
             || matches!(
                 column.ty,
@@ -217,15 +217,15 @@ impl<'a> Writer<'a> {
             Mask::Redact => "Mask::Redact".into(),
             Mask::Partial { keep } => format!("Mask::Partial({keep})").into(),
             Mask::Generalise { to } if is_countable => {
-                Code::call("Mask::Generalise", vec![text(to)])
+                RustCode::call("Mask::Generalise", vec![text(to)])
             }
             Mask::Hash | Mask::Tokenise => {
                 let variable = crate::key_variable(self.pipeline)?;
                 let arguments = vec![
                     text(self.key_variable.insert(variable)),
-                    Code::option(column.category.as_deref().map(text)),
+                    RustCode::option(column.category.as_deref().map(text)),
                 ];
-                Code::call(
+                RustCode::call(
                     if *mask == Mask::Hash {
                         "Mask::Hash"
                     } else {
@@ -241,7 +241,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Defines the variable `sink`, with the settings of its place and these calls.
-    fn sink(&mut self, sink: &'a SinkNode, mut calls: Vec<Code>) -> Expressed<()> {
+    fn sink(&mut self, sink: &'a SinkNode, mut calls: Vec<RustCode>) -> EmitResult<()> {
         self.gaps.at(&sink.origin);
         if sink.location.encryption_key().is_some() {
             self.gaps.at_mask(&sink.origin);
@@ -274,18 +274,18 @@ impl<'a> Writer<'a> {
                 Some("Mode::Append".into())
             }
             WriteMode::Replace { by, .. } if by.is_empty() => None,
-            WriteMode::Replace { by, order, .. } => Some(Code::call(
+            WriteMode::Replace { by, order, .. } => Some(RustCode::call(
                 "Mode::Merge",
-                vec![texts(by), Code::option(order.as_deref().map(text))],
+                vec![texts(by), RustCode::option(order.as_deref().map(text))],
             )),
-            WriteMode::History { by, .. } => Some(Code::call("Mode::History", vec![texts(by)])),
+            WriteMode::History { by, .. } => Some(RustCode::call("Mode::History", vec![texts(by)])),
         };
-        calls.extend(mode.map(|mode| Code::call("sink.mode", vec![mode])));
+        calls.extend(mode.map(|mode| RustCode::call("sink.mode", vec![mode])));
         calls.extend(
             (!sink.partition.is_empty())
-                .then(|| Code::call("sink.partition", vec![texts(&sink.partition)])),
+                .then(|| RustCode::call("sink.partition", vec![texts(&sink.partition)])),
         );
-        let new = Code::call(
+        let new = RustCode::call(
             "Sink::new",
             vec![text(&sink.name), text(&sink.location.path), format],
         );

@@ -3,7 +3,7 @@
 use super::{bare, is_float, matches, scale, times};
 use crate::dialect::{Dialect, second_digits};
 use crate::lower::cells::{NUMBER, largest_decimal};
-use crate::{Expressed, quote};
+use crate::{EmitResult, quote};
 use runi_model::types::DataType;
 
 /// `None` is null.
@@ -11,7 +11,7 @@ pub(crate) fn literal(
     dialect: &dyn Dialect,
     text: Option<&str>,
     ty: &DataType,
-) -> Expressed<String> {
+) -> EmitResult<String> {
     let sql = match text {
         None => "null".to_owned(),
         Some(text) if text.contains('\0') => return Err("a text with a zero byte".to_owned()),
@@ -31,7 +31,7 @@ pub(crate) fn cast(
     value: String,
     from: &DataType,
     to: &DataType,
-) -> Expressed<String> {
+) -> EmitResult<String> {
     use DataType::{Boolean, Date, Decimal, Null, Timestamp};
     let name = dialect.type_name(to)?;
     let is_decimal = matches!(from, Decimal { .. });
@@ -89,7 +89,7 @@ pub(super) fn try_cast(
     value: &str,
     from: &DataType,
     to: &DataType,
-) -> Expressed<String> {
+) -> EmitResult<String> {
     let parsed = if from.is_textual() {
         parse(dialect, value, to)?
     } else {
@@ -99,7 +99,7 @@ pub(super) fn try_cast(
 }
 
 /// Null if the text is not a value of the type. `None` for types that cannot be read. A cast accepts more than a cell of a source.
-fn parse(dialect: &dyn Dialect, text: &str, ty: &DataType) -> Expressed<Option<String>> {
+fn parse(dialect: &dyn Dialect, text: &str, ty: &DataType) -> EmitResult<Option<String>> {
     let name = dialect.type_name(ty)?;
     let trimmed = format!("trim(both {} from {text})", quote::text(" \t\r\n"));
     let value = dialect.try_cast(&trimmed, &name);

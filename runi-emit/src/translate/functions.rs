@@ -1,7 +1,9 @@
 //! The functions, aggregates and window functions that can be translated.
 
-use super::{PERIODS, Scope, cast, constant, is_float, is_nested, is_time, pattern, scale, times};
-use crate::{Expressed, quote};
+use super::{
+    PERIODS, TranslationScope, cast, constant, is_float, is_nested, is_time, pattern, scale, times,
+};
+use crate::{EmitResult, quote};
 use runi_engine::sql::resolved::{Aggregate, Scalar, ScalarKind};
 use runi_model::types::DataType;
 
@@ -10,17 +12,17 @@ fn number(scalar: &Scalar) -> Option<i32> {
     constant(scalar)?.parse().ok()
 }
 
-impl Scope<'_> {
-    fn list(&self, args: &[Scalar]) -> Expressed<String> {
+impl TranslationScope<'_> {
+    fn list(&self, args: &[Scalar]) -> EmitResult<String> {
         Ok(args
             .iter()
             .map(|arg| self.scalar(arg))
-            .collect::<Expressed<Vec<_>>>()?
+            .collect::<EmitResult<Vec<_>>>()?
             .join(", "))
     }
 
     /// A position or a length in a text, as an `integer`. No text is as long as the limit.
-    fn position(&self, value: &Scalar) -> Expressed<String> {
+    fn position(&self, value: &Scalar) -> EmitResult<String> {
         Ok(
             match number(value).filter(|number| number.unsigned_abs() < 1_000_000_000) {
                 Some(number) => number.to_string(),
@@ -29,7 +31,7 @@ impl Scope<'_> {
         )
     }
 
-    pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> Expressed<String> {
+    pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> EmitResult<String> {
         let refused = || {
             let types: Vec<String> = args.iter().map(|arg| arg.ty.to_string()).collect();
             format!("the call `{name}({})`", types.join(", "))
@@ -145,7 +147,7 @@ impl Scope<'_> {
                     "{name}({})",
                     args.iter()
                         .map(|arg| self.compared(arg, true))
-                        .collect::<Expressed<Vec<_>>>()?
+                        .collect::<EmitResult<Vec<_>>>()?
                         .join(", ")
                 )
             }
@@ -283,7 +285,7 @@ impl Scope<'_> {
         })
     }
 
-    pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> Expressed<String> {
+    pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> EmitResult<String> {
         let name = call.name.as_str();
         let order = if call.order.is_empty() {
             String::new()
@@ -302,7 +304,7 @@ impl Scope<'_> {
                 .partition
                 .iter()
                 .map(|key| self.compared(key, false))
-                .collect::<Expressed<Vec<_>>>()?
+                .collect::<EmitResult<Vec<_>>>()?
                 .join(", ");
             let mut keys = window.order.clone();
             if window.frame.starts_with("range")

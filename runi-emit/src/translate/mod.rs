@@ -10,10 +10,10 @@ mod times;
 
 pub(crate) use casts::{cast, literal};
 pub(crate) use pattern::matches;
-pub(crate) use select::{Clause, all_of, select_from};
+pub(crate) use select::{SelectClause, all_of, select_from};
 
 use crate::dialect::Dialect;
-use crate::{Expressed, quote};
+use crate::{EmitResult, quote};
 use runi_engine::sql::resolved::{Scalar, ScalarKind, SortKey};
 use runi_model::types::DataType;
 use std::cell::RefCell;
@@ -28,19 +28,19 @@ pub(crate) const PERIODS: [&str; 8] = [
 
 /// What an expression can read.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope<'a> {
+pub(crate) struct TranslationScope<'a> {
     pub(crate) dialect: &'a dyn Dialect,
     /// The SQL of each column.
     pub(crate) columns: &'a [String],
-    pub(crate) outer: Option<&'a Scope<'a>>,
+    pub(crate) outer: Option<&'a TranslationScope<'a>>,
     /// The name of each view in the `select`, and in the database.
     pub(crate) views: &'a [(String, String)],
-    pub(crate) seen: &'a Seen,
+    pub(crate) seen: &'a TranslationState,
 }
 
 /// What a translation has met so far.
 #[derive(Default)]
-pub(crate) struct Seen {
+pub(crate) struct TranslationState {
     /// The positions of the columns that an expression without subqueries reads.
     pub(crate) columns: RefCell<BTreeSet<usize>>,
     aliases: RefCell<BTreeSet<String>>,
@@ -74,8 +74,8 @@ pub(crate) fn is_time(ty: &DataType) -> bool {
 pub(crate) fn case(
     arms: &[(Scalar, Scalar)],
     otherwise: Option<&Scalar>,
-    scalar: impl Fn(&Scalar) -> Expressed<String>,
-) -> Expressed<String> {
+    scalar: impl Fn(&Scalar) -> EmitResult<String>,
+) -> EmitResult<String> {
     let mut sql = "case".to_owned();
     for (when, then) in arms {
         sql += &format!(
@@ -94,13 +94,13 @@ pub(crate) fn case(
 pub(crate) fn chain(
     parts: &[&Scalar],
     op: &str,
-    scalar: impl Fn(&Scalar) -> Expressed<String>,
-) -> Expressed<String> {
+    scalar: impl Fn(&Scalar) -> EmitResult<String>,
+) -> EmitResult<String> {
     let texts = parts
         .iter()
         .copied()
         .map(scalar)
-        .collect::<Expressed<Vec<_>>>()?;
+        .collect::<EmitResult<Vec<_>>>()?;
     let (all, decides) = (texts.join(&format!(" {op} ")), op == "or");
     let guards = texts
         .iter()
@@ -163,8 +163,12 @@ fn scale(ty: &DataType) -> i8 {
     }
 }
 
-impl<'a> Scope<'a> {
-    pub(crate) fn new(dialect: &'a dyn Dialect, columns: &'a [String], seen: &'a Seen) -> Self {
+impl<'a> TranslationScope<'a> {
+    pub(crate) fn new(
+        dialect: &'a dyn Dialect,
+        columns: &'a [String],
+        seen: &'a TranslationState,
+    ) -> Self {
         Self {
             dialect,
             columns,
@@ -174,7 +178,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    pub(crate) fn scalar(&self, scalar: &Scalar) -> Expressed<String> {
+    pub(crate) fn scalar(&self, scalar: &Scalar) -> EmitResult<String> {
         let ty = &scalar.ty;
         self.dialect.type_name(ty)?;
         let sql = match &scalar.kind {
@@ -220,7 +224,7 @@ impl<'a> Scope<'a> {
     }
 
     /// For places where nothing else tells the type of a literal.
-    pub(crate) fn value(&self, scalar: &Scalar) -> Expressed<String> {
+    pub(crate) fn value(&self, scalar: &Scalar) -> EmitResult<String> {
         let sql = self.scalar(scalar)?;
         let is_untyped = matches!(scalar.kind, ScalarKind::Literal(_)) && !sql.starts_with("cast(");
         if is_untyped {
@@ -231,7 +235,7 @@ impl<'a> Scope<'a> {
     }
 
     /// For places where another operand tells the type, so that a number needs no cast.
-    fn operand(&self, scalar: &Scalar) -> Expressed<String> {
+    fn operand(&self, scalar: &Scalar) -> EmitResult<String> {
         match constant(scalar) {
             Some(text) if scalar.ty.is_integer() && text.parse::<u16>().is_ok() => {
                 Ok(text.to_owned())
@@ -240,7 +244,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    fn typed(&self, sql: &str, ty: &DataType) -> Expressed<String> {
+    fn typed(&self, sql: &str, ty: &DataType) -> EmitResult<String> {
         Ok(self.dialect.fit(
             format!("cast({} as {})", bare(sql), self.dialect.type_name(ty)?),
             ty,
@@ -248,7 +252,7 @@ impl<'a> Scope<'a> {
     }
 
     /// A value that is compared with others, for equality or by order.
-    fn compared(&self, scalar: &Scalar, by_order: bool) -> Expressed<String> {
+    fn compared(&self, scalar: &Scalar, by_order: bool) -> EmitResult<String> {
         if is_nested(&scalar.ty) {
             return Err("a comparison of lists or structs".to_owned());
         }
@@ -260,7 +264,7 @@ impl<'a> Scope<'a> {
         })
     }
 
-    fn sort_keys(&self, keys: &[SortKey]) -> Expressed<String> {
+    fn sort_keys(&self, keys: &[SortKey]) -> EmitResult<String> {
         let key = |key: &SortKey| {
             let (direction, nulls) = (
                 if key.ascending { "" } else { " desc" },
@@ -274,11 +278,11 @@ impl<'a> Scope<'a> {
         Ok(keys
             .iter()
             .map(key)
-            .collect::<Expressed<Vec<_>>>()?
+            .collect::<EmitResult<Vec<_>>>()?
             .join(", "))
     }
 
-    fn binary(&self, left: &Scalar, op: &str, right: &Scalar, ty: &DataType) -> Expressed<String> {
+    fn binary(&self, left: &Scalar, op: &str, right: &Scalar, ty: &DataType) -> EmitResult<String> {
         match op {
             "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => {
                 Ok(format!(
@@ -331,7 +335,7 @@ impl<'a> Scope<'a> {
         op: &str,
         right: &Scalar,
         ty: &DataType,
-    ) -> Expressed<String> {
+    ) -> EmitResult<String> {
         let (a, b) = (
             self.scalar(left)?,
             if *ty == DataType::Int64 {
@@ -373,7 +377,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    fn search(&self, text: &Scalar, pattern: &Scalar, ignores_case: bool) -> Expressed<String> {
+    fn search(&self, text: &Scalar, pattern: &Scalar, ignores_case: bool) -> EmitResult<String> {
         let pattern = constant(pattern).ok_or("a pattern that is not a constant")?;
         matches(
             self.dialect,

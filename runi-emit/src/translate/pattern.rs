@@ -1,14 +1,14 @@
 //! Regular expressions. Classes such as `\d`, and flags such as `(?i)`, differ between engines, so they become explicit ranges.
 
 use crate::dialect::Dialect;
-use crate::{Expressed, quote};
+use crate::{EmitResult, quote};
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
 /// The largest number in `{…}` that PostgreSQL accepts.
 const MAX_REPETITIONS: u32 = 255;
 
 /// Whether a part of `text` matches a pattern in the syntax of Runi.
-pub(crate) fn matches(dialect: &dyn Dialect, text: &str, pattern: &str) -> Expressed<String> {
+pub(crate) fn matches(dialect: &dyn Dialect, text: &str, pattern: &str) -> EmitResult<String> {
     let written = regex_syntax::parse(pattern)
         .ok()
         .and_then(|hir| write(dialect, &hir, false));
@@ -25,7 +25,7 @@ pub(super) fn replace(
     pattern: &str,
     replacement: &str,
     flags: &str,
-) -> Expressed<String> {
+) -> EmitResult<String> {
     let refused = || format!("the pattern `{pattern}` in `regexp_replace`");
     if flags.contains(|flag| flag != 'g' && flag != 'i') {
         return Err(format!("the flags `{flags}`"));

@@ -1,14 +1,14 @@
 //! Translates `select`s. Operators share one `select` as long as they come in the order in which SQL applies its clauses.
 
-use super::{Scope, bare, parts};
-use crate::Expressed;
+use super::{TranslationScope, bare, parts};
+use crate::EmitResult;
 use crate::quote::{self, indented, item};
 use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind};
 use std::collections::BTreeSet;
 
 /// The clauses in the order in which they apply.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Clause {
+pub(crate) enum SelectClause {
     #[default]
     Table,
     Join,
@@ -24,9 +24,9 @@ pub(crate) enum Clause {
 }
 
 #[derive(Default)]
-struct Select {
+struct DialectSelect {
     /// The last clause that it has.
-    last: Clause,
+    last: SelectClause,
     columns: Vec<String>,
     distinct: bool,
     /// Empty for one row without columns.
@@ -38,7 +38,7 @@ struct Select {
     end: String,
 }
 
-impl Select {
+impl DialectSelect {
     fn sql(&self, names: &[String]) -> String {
         let clause = |word: &str, parts: &[String]| {
             if parts.is_empty() {
@@ -124,14 +124,14 @@ fn is_equality(condition: &Scalar) -> bool {
     matches!(&condition.kind, ScalarKind::Binary(left, op, right) if op == "=" && is_value(left) && is_value(right))
 }
 
-impl Scope<'_> {
+impl TranslationScope<'_> {
     /// The `select` whose columns have these names.
-    pub(crate) fn query(&self, relation: &Relation, names: &[String]) -> Expressed<String> {
+    pub(crate) fn query(&self, relation: &Relation, names: &[String]) -> EmitResult<String> {
         Ok(self.select(relation)?.sql(names))
     }
 
-    pub(super) fn subquery(&self, relation: &Relation) -> Expressed<String> {
-        let inner = Scope {
+    pub(super) fn subquery(&self, relation: &Relation) -> EmitResult<String> {
+        let inner = TranslationScope {
             outer: Some(self),
             ..*self
         };
@@ -144,20 +144,20 @@ impl Scope<'_> {
     }
 
     /// Each alias occurs once in a statement, so that none hides another.
-    fn table(&self, sql: &str, alias: &str, names: &[String]) -> Select {
+    fn table(&self, sql: &str, alias: &str, names: &[String]) -> DialectSelect {
         let alias = quote::name(&unique(alias, &mut self.seen.aliases.borrow_mut()));
         let columns = names
             .iter()
             .map(|name| format!("{alias}.{}", quote::name(name)))
             .collect();
-        Select {
+        DialectSelect {
             columns,
             from: format!("{sql} as {alias}"),
-            ..Select::default()
+            ..DialectSelect::default()
         }
     }
 
-    fn nested(&self, select: &Select, relation: &Relation, alias: &str) -> Select {
+    fn nested(&self, select: &DialectSelect, relation: &Relation, alias: &str) -> DialectSelect {
         let names = unique_names(relation);
         self.table(
             &format!("(\n{}\n)", indented(&select.sql(&names))),
@@ -167,9 +167,9 @@ impl Scope<'_> {
     }
 
     /// A `select` without clauses after `last`.
-    fn up_to(&self, relation: &Relation, last: Clause) -> Expressed<Select> {
+    fn up_to(&self, relation: &Relation, last: SelectClause) -> EmitResult<DialectSelect> {
         let select = self.select(relation)?;
-        let lacks_table = last <= Clause::Join && select.from.is_empty();
+        let lacks_table = last <= SelectClause::Join && select.from.is_empty();
         Ok(if select.last > last || lacks_table {
             self.nested(&select, relation, "rows")
         } else {
@@ -177,7 +177,7 @@ impl Scope<'_> {
         })
     }
 
-    fn view(&self, relation: &Relation, name: &str, alias: &str) -> Expressed<Select> {
+    fn view(&self, relation: &Relation, name: &str, alias: &str) -> EmitResult<DialectSelect> {
         let (_, view) = self
             .views
             .iter()
@@ -194,61 +194,61 @@ impl Scope<'_> {
         ))
     }
 
-    fn values(&self, columns: &[String], scalars: &[Scalar]) -> Expressed<Vec<String>> {
+    fn values(&self, columns: &[String], scalars: &[Scalar]) -> EmitResult<Vec<String>> {
         scalars
             .iter()
-            .map(|scalar| Scope { columns, ..*self }.value(scalar))
+            .map(|scalar| TranslationScope { columns, ..*self }.value(scalar))
             .collect()
     }
 
-    fn select(&self, relation: &Relation) -> Expressed<Select> {
+    fn select(&self, relation: &Relation) -> EmitResult<DialectSelect> {
         Ok(match &relation.kind {
             RelationKind::View(name) => self.view(relation, name, name)?,
             RelationKind::Alias(input, alias) => match &input.kind {
                 RelationKind::View(name) => self.view(input, name, alias)?,
                 _ => self.nested(&self.select(input)?, relation, alias),
             },
-            RelationKind::Values(_) if relation.columns.is_empty() => Select::default(),
+            RelationKind::Values(_) if relation.columns.is_empty() => DialectSelect::default(),
             RelationKind::Values(rows) => {
                 let rows = rows.iter().map(|row| {
-                    Ok(Select {
+                    Ok(DialectSelect {
                         columns: self.values(&[], row)?,
-                        ..Select::default()
+                        ..DialectSelect::default()
                     })
                 });
-                self.union(&rows.collect::<Expressed<Vec<_>>>()?, relation)
+                self.union(&rows.collect::<EmitResult<Vec<_>>>()?, relation)
             }
             RelationKind::UnionAll(parts) => self.union(
                 &parts
                     .iter()
                     .map(|part| self.select(part))
-                    .collect::<Expressed<Vec<_>>>()?,
+                    .collect::<EmitResult<Vec<_>>>()?,
                 relation,
             ),
             RelationKind::Project(input, values) => {
                 let mut select = self.select(input)?;
-                if select.distinct || select.last == Clause::Columns {
+                if select.distinct || select.last == SelectClause::Columns {
                     select = self.nested(&select, input, "rows");
                 }
-                Select {
+                DialectSelect {
                     columns: self.values(&select.columns, values)?,
-                    last: select.last.max(Clause::Columns),
+                    last: select.last.max(SelectClause::Columns),
                     ..select
                 }
             }
             RelationKind::Filter(input, condition) => {
-                let mut select = self.up_to(input, Clause::Group)?;
+                let mut select = self.up_to(input, SelectClause::Group)?;
                 if condition.can_fail {
                     // The offset keeps the database from evaluating the condition in rows that joins and other conditions remove.
                     let safe = self.values(&select.columns, &safe_parts(condition))?;
-                    if select.last == Clause::Group {
+                    if select.last == SelectClause::Group {
                         &mut select.having
                     } else {
                         &mut select.filters
                     }
                     .extend(safe);
                     select = self.nested(
-                        &Select {
+                        &DialectSelect {
                             end: "\noffset 0".to_owned(),
                             ..select
                         },
@@ -256,24 +256,24 @@ impl Scope<'_> {
                         "rows",
                     );
                 }
-                let condition = Scope {
+                let condition = TranslationScope {
                     columns: &select.columns,
                     ..*self
                 }
                 .scalar(condition)?;
-                if select.last == Clause::Group {
+                if select.last == SelectClause::Group {
                     &mut select.having
                 } else {
                     &mut select.filters
                 }
                 .push(condition);
-                Select {
-                    last: select.last.max(Clause::Where),
+                DialectSelect {
+                    last: select.last.max(SelectClause::Where),
                     ..select
                 }
             }
             RelationKind::Group(input, keys, aggregates) => {
-                let select = self.up_to(input, Clause::Where)?;
+                let select = self.up_to(input, SelectClause::Where)?;
                 let mut columns = self.values(&select.columns, keys)?;
                 let group = if columns.is_empty() {
                     String::new()
@@ -282,11 +282,11 @@ impl Scope<'_> {
                 };
                 columns.extend(self.values(&select.columns, aggregates)?);
                 // Without keys, only an aggregate among the columns makes one row of all. So these must not be replaced.
-                Select {
+                DialectSelect {
                     last: if keys.is_empty() {
-                        Clause::Columns
+                        SelectClause::Columns
                     } else {
-                        Clause::Group
+                        SelectClause::Group
                     },
                     columns,
                     group,
@@ -294,55 +294,55 @@ impl Scope<'_> {
                 }
             }
             RelationKind::Window(input, functions) => {
-                let mut select = self.up_to(input, Clause::Group)?;
+                let mut select = self.up_to(input, SelectClause::Group)?;
                 let added = self.values(&select.columns, functions)?;
                 select.columns.extend(added);
-                Select {
-                    last: Clause::Window,
+                DialectSelect {
+                    last: SelectClause::Window,
                     ..select
                 }
             }
             RelationKind::Join(left, kind, right, conditions) => {
                 self.join(left, *kind, right, conditions)?
             }
-            RelationKind::Distinct(input) => Select {
-                last: Clause::Distinct,
+            RelationKind::Distinct(input) => DialectSelect {
+                last: SelectClause::Distinct,
                 distinct: true,
-                ..self.up_to(input, Clause::Columns)?
+                ..self.up_to(input, SelectClause::Columns)?
             },
             RelationKind::Sort(input, keys) => {
-                let select = self.up_to(input, Clause::Columns)?;
+                let select = self.up_to(input, SelectClause::Columns)?;
                 let end = format!(
                     "\norder by {}",
-                    Scope {
+                    TranslationScope {
                         columns: &select.columns,
                         ..*self
                     }
                     .sort_keys(keys)?
                 );
-                Select {
-                    last: Clause::Order,
+                DialectSelect {
+                    last: SelectClause::Order,
                     end,
                     ..select
                 }
             }
             RelationKind::Limit(input, skip, fetch) => {
-                let mut select = self.up_to(input, Clause::Order)?;
+                let mut select = self.up_to(input, SelectClause::Order)?;
                 select
                     .end
                     .extend(fetch.map(|fetch| format!("\nlimit {fetch}")));
                 select
                     .end
                     .extend((*skip > 0).then(|| format!("\noffset {skip}")));
-                Select {
-                    last: Clause::Limit,
+                DialectSelect {
+                    last: SelectClause::Limit,
                     ..select
                 }
             }
         })
     }
 
-    fn union(&self, parts: &[Select], relation: &Relation) -> Select {
+    fn union(&self, parts: &[DialectSelect], relation: &Relation) -> DialectSelect {
         let names = unique_names(relation);
         let parts: Vec<String> = parts
             .iter()
@@ -361,7 +361,7 @@ impl Scope<'_> {
         kind: JoinKind,
         right: &Relation,
         conditions: &[Scalar],
-    ) -> Expressed<Select> {
+    ) -> EmitResult<DialectSelect> {
         let mut all: Vec<Scalar> = conditions.iter().flat_map(safe_parts).collect();
         all.extend(
             conditions
@@ -376,8 +376,8 @@ impl Scope<'_> {
             return Err("a `full join` without an equality".to_owned());
         }
         let (mut left, right) = (
-            self.up_to(left, Clause::Join)?,
-            self.up_to(right, Clause::Table)?,
+            self.up_to(left, SelectClause::Join)?,
+            self.up_to(right, SelectClause::Table)?,
         );
         let columns = [left.columns.as_slice(), &right.columns].concat();
         let on = all_of(&self.values(&columns, &all)?);
@@ -392,17 +392,17 @@ impl Scope<'_> {
                     "({not}exists (select 1 from {} where {on}))",
                     right.from
                 ));
-                return Ok(Select {
-                    last: Clause::Where,
+                return Ok(DialectSelect {
+                    last: SelectClause::Where,
                     ..left
                 });
             }
         };
-        Ok(Select {
-            last: Clause::Join,
+        Ok(DialectSelect {
+            last: SelectClause::Join,
             columns,
             from: format!("{}\n{word} {} on {on}", left.from, right.from),
-            ..Select::default()
+            ..DialectSelect::default()
         })
     }
 }

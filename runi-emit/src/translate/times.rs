@@ -1,7 +1,7 @@
 //! Dates and times as text. The databases have other formats and guess more, so the text is built and taken apart piece by piece.
 
 use super::matches;
-use crate::Expressed;
+use crate::EmitResult;
 use crate::dialect::Dialect;
 use crate::quote::text;
 
@@ -19,7 +19,7 @@ fn padded(number: &str, digits: u8) -> String {
 }
 
 /// `to_char`.
-pub(super) fn formatted(time: &str, format: &str) -> Expressed<String> {
+pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
     let time = format!("cast({time} as timestamp)");
     let number = |name: &str, digits: u8| padded(&part(&time, name), digits);
     let word =
@@ -59,7 +59,7 @@ pub(super) fn formatted(time: &str, format: &str) -> Expressed<String> {
 }
 
 /// ISO 8601, with none, three or six digits after the second.
-pub(super) fn timestamp_text(time: &str, has_zone: bool) -> Expressed<String> {
+pub(super) fn timestamp_text(time: &str, has_zone: bool) -> EmitResult<String> {
     let fraction = padded(&format!("{} % 1000000", part(time, "microseconds")), 6);
     let zone = if has_zone { " || 'Z'" } else { "" };
     Ok(format!(
@@ -69,7 +69,7 @@ pub(super) fn timestamp_text(time: &str, has_zone: bool) -> Expressed<String> {
 }
 
 /// Null if the text is not a timestamp. Digits after the sixth are cut off.
-pub(super) fn instant(dialect: &dyn Dialect, value: &str) -> Expressed<String> {
+pub(super) fn instant(dialect: &dyn Dialect, value: &str) -> EmitResult<String> {
     let with_colons = format!(
         r"regexp_replace(replace({value}, 'UTC', 'Z'), '^(.{{11}})([0-9]{{2}})([0-9]{{2}})', '\1\2:\3:')"
     );
@@ -83,7 +83,7 @@ pub(super) fn instant(dialect: &dyn Dialect, value: &str) -> Expressed<String> {
 }
 
 /// Null if the text is not a date or a timestamp.
-pub(super) fn date(dialect: &dyn Dialect, value: &str) -> Expressed<String> {
+pub(super) fn date(dialect: &dyn Dialect, value: &str) -> EmitResult<String> {
     Ok(format!(
         "case when {} then {} when {} then {} else cast({} as date) end",
         matches(dialect, value, "^[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}$")?,
@@ -95,7 +95,7 @@ pub(super) fn date(dialect: &dyn Dialect, value: &str) -> Expressed<String> {
 }
 
 /// Null if the text is not a date in a format that has a year, a month, a day, and punctuation.
-pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> Expressed<String> {
+pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitResult<String> {
     let refused = || format!("the format `{format}`");
     let (mut pattern, mut fields, mut characters) =
         ("^".to_owned(), Vec::new(), format.chars().peekable());

@@ -1,8 +1,8 @@
 //! Builds each resource after those that it reads, because its types follow from theirs.
 
-use super::jinja::{Effects, Jinja};
-use super::project::{Config, Project, Resource, items, plain, set, text};
-use super::report::{Effect, Findings, Kind, Place, Refusal};
+use super::jinja::{JinjaRenderer, TemplateEffects};
+use super::project::{DbtProject, DbtResource, ResourceConfig, items, plain, set, text};
+use super::report::{DbtFindings, DbtResourceKind, Effect, ImportRejection, ProjectLocation};
 use super::sql;
 use crate::names::contract_name;
 use crate::text::{one_line, prose};
@@ -19,7 +19,7 @@ const MAX_DEPTH: usize = 2000;
 
 /// A resource, as far as it is needed to write its files.
 #[derive(Debug)]
-pub(super) struct Built {
+pub(super) struct BuiltResource {
     pub(super) contract: Contract,
     /// The arguments of a `@source` or a `@sink` for its rows, without the contract.
     pub(super) location: String,
@@ -39,8 +39,8 @@ pub(super) struct Built {
     pub(super) warns: bool,
 }
 
-impl Built {
-    pub(super) fn new(resource: &Resource, schema: &Schema) -> Self {
+impl BuiltResource {
+    pub(super) fn new(resource: &DbtResource, schema: &Schema) -> Self {
         let contract = Contract {
             version: Some(Version {
                 major: 1,
@@ -56,7 +56,7 @@ impl Built {
             on_fail: OnFail::Fail,
             ..Contract::new(contract_name(&resource.id))
         };
-        let folder = if resource.kind == Kind::Test {
+        let folder = if resource.kind == DbtResourceKind::Test {
             "tests/"
         } else {
             ""
@@ -104,18 +104,18 @@ impl Built {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum BuildState {
     Started,
     Done,
     Disabled,
 }
 
-pub(super) struct Builder<'p> {
-    pub(super) project: &'p Project,
-    pub(super) jinja: Jinja,
-    pub(super) findings: Findings,
-    pub(super) states: BTreeMap<usize, State>,
-    pub(super) built: BTreeMap<usize, Built>,
+pub(super) struct ResourceBuilder<'p> {
+    pub(super) project: &'p DbtProject,
+    pub(super) jinja: JinjaRenderer,
+    pub(super) findings: DbtFindings,
+    pub(super) states: BTreeMap<usize, BuildState>,
+    pub(super) built: BTreeMap<usize, BuiltResource>,
     /// The generic tests of each resource.
     pub(super) tests: BTreeMap<usize, Vec<usize>>,
     /// `target/catalog.json`, in which dbt has noted the columns of sources.
@@ -123,8 +123,8 @@ pub(super) struct Builder<'p> {
     depth: usize,
 }
 
-impl<'p> Builder<'p> {
-    pub(super) fn run(project: &'p Project, findings: Findings) -> Self {
+impl<'p> ResourceBuilder<'p> {
+    pub(super) fn run(project: &'p DbtProject, findings: DbtFindings) -> Self {
         let mut tests = BTreeMap::<usize, Vec<usize>>::new();
         for (position, resource) in project.resources.iter().enumerate() {
             resource
@@ -141,7 +141,7 @@ impl<'p> Builder<'p> {
         let (states, built) = Default::default();
         let mut builder = Self {
             project,
-            jinja: Jinja::new(project),
+            jinja: JinjaRenderer::new(project),
             findings,
             states,
             built,
@@ -153,7 +153,7 @@ impl<'p> Builder<'p> {
             .resources
             .iter()
             .enumerate()
-            .partition(|(_, resource)| resource.kind == Kind::Test);
+            .partition(|(_, resource)| resource.kind == DbtResourceKind::Test);
         others
             .iter()
             .for_each(|(position, _)| builder.build(*position));
@@ -173,16 +173,16 @@ impl<'p> Builder<'p> {
         else {
             return;
         };
-        self.states.insert(position, State::Started);
+        self.states.insert(position, BuildState::Started);
         self.depth += 1;
         let built = self.resource(position, resource);
         self.depth -= 1;
         self.states.insert(
             position,
             if matches!(built, Ok(None)) {
-                State::Disabled
+                BuildState::Disabled
             } else {
-                State::Done
+                BuildState::Done
             },
         );
         match built {
@@ -201,7 +201,12 @@ impl<'p> Builder<'p> {
         }
     }
 
-    pub(super) fn changed(&mut self, resource: &Resource, place: &Place, reason: &str) {
+    pub(super) fn changed(
+        &mut self,
+        resource: &DbtResource,
+        place: &ProjectLocation,
+        reason: &str,
+    ) {
         self.findings
             .add(Effect::Changed, place, &resource.subject(), reason);
     }
@@ -210,9 +215,9 @@ impl<'p> Builder<'p> {
     pub(super) fn take(
         &mut self,
         position: usize,
-        config: &mut Config,
+        config: &mut ResourceConfig,
         key: &str,
-    ) -> Result<Option<String>, Refusal> {
+    ) -> Result<Option<String>, ImportRejection> {
         let Some(setting) = config
             .remove(key)
             .filter(|setting| !setting.value.is_null())
@@ -226,16 +231,20 @@ impl<'p> Builder<'p> {
     pub(super) fn text(
         &mut self,
         position: usize,
-        place: &Place,
+        place: &ProjectLocation,
         template: &str,
-    ) -> Result<String, Refusal> {
+    ) -> Result<String, ImportRejection> {
         let (text, effects) = self.jinja.render(position, place, template);
         let text = text?;
         self.report_values(&effects, |_| place.clone());
         Ok(text)
     }
 
-    fn report_values(&mut self, effects: &Effects, place: impl Fn(&str) -> Place) {
+    fn report_values(
+        &mut self,
+        effects: &TemplateEffects,
+        place: impl Fn(&str) -> ProjectLocation,
+    ) {
         // The macro `generate_surrogate_key` asks for this one, and its value must never change.
         for name in effects
             .variables
@@ -270,15 +279,19 @@ impl<'p> Builder<'p> {
     pub(super) fn is_enabled(
         &mut self,
         position: usize,
-        config: &mut Config,
-    ) -> Result<bool, Refusal> {
+        config: &mut ResourceConfig,
+    ) -> Result<bool, ImportRejection> {
         Ok(self
             .take(position, config, "enabled")?
             .is_none_or(|enabled| !enabled.trim().eq_ignore_ascii_case("false")))
     }
 
     /// `None` if it is disabled.
-    fn resource(&mut self, position: usize, resource: &Resource) -> Result<Option<Built>, Refusal> {
+    fn resource(
+        &mut self,
+        position: usize,
+        resource: &DbtResource,
+    ) -> Result<Option<BuiltResource>, ImportRejection> {
         let mut config = resource.config.clone();
         let code = match &resource.generic {
             Some(generic) => generic.code(config.remove("where")),
@@ -288,26 +301,35 @@ impl<'p> Builder<'p> {
         for (key, value) in effects.config {
             set(&mut config, &key, value, resource.line_with(&key));
         }
-        let tests_disabled = resource.kind == Kind::Test
+        let tests_disabled = resource.kind == DbtResourceKind::Test
             && effects
                 .reads
                 .iter()
-                .any(|read| self.states.get(read) == Some(&State::Disabled));
+                .any(|read| self.states.get(read) == Some(&BuildState::Disabled));
         if tests_disabled || !self.is_enabled(position, &mut config)? {
             return Ok(None);
         }
         let mut built = match resource.kind {
-            Kind::Seed => self.seed(position, resource, &mut config)?,
-            Kind::Source => self.source(position, resource, &mut config)?,
+            DbtResourceKind::Seed => self.seed(position, resource, &mut config)?,
+            DbtResourceKind::Source => self.source(position, resource, &mut config)?,
             _ if resource.place.file.ends_with(".py") => {
-                return Err(Refusal::new(&resource.place, "it is written in Python"));
+                return Err(ImportRejection::new(
+                    &resource.place,
+                    "it is written in Python",
+                ));
             }
             _ => self.query(position, resource, &code)?,
         };
         match resource.kind {
-            Kind::Model => self.materialize(position, resource, &mut config, &mut built)?,
-            Kind::Snapshot => self.snapshot(position, resource, &mut config, &mut built)?,
-            Kind::Test => built.warns = self.test_settings(position, resource, &mut config)?,
+            DbtResourceKind::Model => {
+                self.materialize(position, resource, &mut config, &mut built)?
+            }
+            DbtResourceKind::Snapshot => {
+                self.snapshot(position, resource, &mut config, &mut built)?
+            }
+            DbtResourceKind::Test => {
+                built.warns = self.test_settings(position, resource, &mut config)?
+            }
             _ => {}
         }
         self.describe(position, resource, &mut config, &mut built);
@@ -321,9 +343,9 @@ impl<'p> Builder<'p> {
     fn render(
         &mut self,
         position: usize,
-        resource: &Resource,
+        resource: &DbtResource,
         code: &str,
-    ) -> Result<(String, Effects), Refusal> {
+    ) -> Result<(String, TemplateEffects), ImportRejection> {
         loop {
             let (sql, effects) = self.jinja.render(position, &resource.place, code);
             let is_new = effects
@@ -335,15 +357,15 @@ impl<'p> Builder<'p> {
                     continue;
                 };
                 let place = resource.line_with(other.name.rsplit('.').next().unwrap_or_default());
-                if self.depth > MAX_DEPTH || self.states.get(read) == Some(&State::Started) {
-                    return Err(Refusal::new(
+                if self.depth > MAX_DEPTH || self.states.get(read) == Some(&BuildState::Started) {
+                    return Err(ImportRejection::new(
                         &place,
                         format!("it is in a cycle with the {}", other.subject()),
                     ));
                 }
                 self.build(*read);
                 if !self.built.contains_key(read) {
-                    return Err(Refusal::new(
+                    return Err(ImportRejection::new(
                         &place,
                         format!("it needs the {}, which is not imported", other.subject()),
                     ));
@@ -358,9 +380,9 @@ impl<'p> Builder<'p> {
     fn query(
         &mut self,
         position: usize,
-        resource: &Resource,
+        resource: &DbtResource,
         code: &str,
-    ) -> Result<Built, Refusal> {
+    ) -> Result<BuiltResource, ImportRejection> {
         let (sql, effects) = self.render(position, resource, code)?;
         let project = self.project;
         let ids: BTreeMap<&str, usize> = effects
@@ -373,8 +395,9 @@ impl<'p> Builder<'p> {
             .filter_map(|(id, read)| Some(((*id).to_owned(), self.built.get(read)?.schema())))
             .collect();
         let translation = sql::translate(&sql, project.dialect, &relations);
-        let translation = translation
-            .map_err(|remark| Refusal::new(&resource.line_with(&remark.near), remark.reason))?;
+        let translation = translation.map_err(|remark| {
+            ImportRejection::new(&resource.line_with(&remark.near), remark.reason)
+        })?;
         for remark in &translation.remarks {
             self.changed(resource, &resource.line_with(&remark.near), &remark.reason);
         }
@@ -387,14 +410,17 @@ impl<'p> Builder<'p> {
             .schema
             .columns
             .iter()
-            .filter(|_| resource.kind != Kind::Test)
+            .filter(|_| resource.kind != DbtResourceKind::Test)
         {
             if matches!(column.ty, DataType::Null | DataType::Interval) {
                 let reason = format!(
                     "a contract cannot store `{}`, whose type is `{}`; cast it",
                     column.name, column.ty
                 );
-                return Err(Refusal::new(&resource.line_with(&column.name), reason));
+                return Err(ImportRejection::new(
+                    &resource.line_with(&column.name),
+                    reason,
+                ));
             }
             if column.name.contains(['(', '.']) {
                 self.changed(
@@ -409,22 +435,22 @@ impl<'p> Builder<'p> {
             .into_iter()
             .filter_map(|(id, view)| Some((*ids.get(id.as_str())?, view)))
             .collect();
-        Ok(Built {
+        Ok(BuiltResource {
             inputs,
             sql: Some(translation.sql),
-            ..Built::new(resource, &translation.schema)
+            ..BuiltResource::new(resource, &translation.schema)
         })
     }
 
     fn materialize(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
-        built: &mut Built,
-    ) -> Result<(), Refusal> {
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
+        built: &mut BuiltResource,
+    ) -> Result<(), ImportRejection> {
         let place = config.get("materialized").map_or_else(
-            || Place::new(super::PROJECT_FILE, 1),
+            || ProjectLocation::new(super::PROJECT_FILE, 1),
             |setting| setting.place.clone(),
         );
         match self
@@ -474,11 +500,11 @@ impl<'p> Builder<'p> {
     fn snapshot(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
-        built: &mut Built,
-    ) -> Result<(), Refusal> {
-        let refuse = |reason: &str| Refusal::new(&resource.place, reason);
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
+        built: &mut BuiltResource,
+    ) -> Result<(), ImportRejection> {
+        let refuse = |reason: &str| ImportRejection::new(&resource.place, reason);
         let mut columns = key(resource, config, built)?;
         let strategy = self
             .take(position, config, "strategy")?
@@ -543,9 +569,9 @@ impl<'p> Builder<'p> {
     fn describe(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
-        built: &mut Built,
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
+        built: &mut BuiltResource,
     ) {
         for entry in &resource.properties {
             for node in [&entry.node]
@@ -553,7 +579,7 @@ impl<'p> Builder<'p> {
                 .chain(items(&entry.node, "columns"))
             {
                 let (place, name) = (
-                    Place::new(&entry.file, node.line),
+                    ProjectLocation::new(&entry.file, node.line),
                     text(node, "name").unwrap_or_default(),
                 );
                 let description = self
@@ -600,7 +626,7 @@ impl<'p> Builder<'p> {
             .and_then(|meta| meta.value.as_object_mut());
         let owner = meta
             .and_then(|meta| meta.remove("owner"))
-            .or_else(|| group.map(crate::document::Node::to_value));
+            .or_else(|| group.map(crate::document::DocumentNode::to_value));
         config.retain(|_, setting| {
             setting
                 .value
@@ -620,24 +646,33 @@ impl<'p> Builder<'p> {
 }
 
 /// The columns of `unique_key`.
-fn key(resource: &Resource, config: &mut Config, built: &Built) -> Result<Vec<String>, Refusal> {
+fn key(
+    resource: &DbtResource,
+    config: &mut ResourceConfig,
+    built: &BuiltResource,
+) -> Result<Vec<String>, ImportRejection> {
     let setting = config
         .remove("unique_key")
-        .ok_or_else(|| Refusal::new(&resource.place, "`unique_key` is missing"))?;
+        .ok_or_else(|| ImportRejection::new(&resource.place, "`unique_key` is missing"))?;
     let names = setting.value.as_array().map_or_else(
         || vec![plain(&setting.value)],
         |names| names.iter().map(plain).collect(),
     );
     let column = |name: &String| {
         built.column(name).ok_or_else(|| {
-            Refusal::new(&setting.place, format!("the key `{name}` is not a column"))
+            ImportRejection::new(&setting.place, format!("the key `{name}` is not a column"))
         })
     };
     names.iter().map(column).collect()
 }
 
 /// Makes the output a Delta table with a key.
-fn keep_rows(resource: &Resource, built: &mut Built, mode: &'static str, columns: Vec<String>) {
+fn keep_rows(
+    resource: &DbtResource,
+    built: &mut BuiltResource,
+    mode: &'static str,
+    columns: Vec<String>,
+) {
     for field in built
         .contract
         .fields

@@ -1,20 +1,20 @@
 //! Turns unit tests into examples.
 
-use super::build::{Builder, Built};
-use super::project::{Entry, entries, items, text};
-use super::report::{Place, Refusal};
+use super::build::{BuiltResource, ResourceBuilder};
+use super::project::{YamlEntry, entries, items, text};
+use super::report::{ImportRejection, ProjectLocation};
 use super::tables::read_csv;
-use crate::document::Node;
+use crate::document::DocumentNode;
 use crate::text::one_line;
 use runi_lang::syntax::write;
 
 /// The names of the columns with their values. `None` is null.
-type Row = Vec<(String, Option<String>)>;
+type FixtureRow = Vec<(String, Option<String>)>;
 
-impl Builder<'_> {
+impl ResourceBuilder<'_> {
     /// The position of the tested model, and the text of the example.
-    pub(super) fn example(&self, unit: &Entry) -> Result<(usize, String), Refusal> {
-        let refuse = |reason: &str| Refusal::new(&unit.place(), reason);
+    pub(super) fn example(&self, unit: &YamlEntry) -> Result<(usize, String), ImportRejection> {
+        let refuse = |reason: &str| ImportRejection::new(&unit.place(), reason);
         let position =
             text(&unit.node, "model").and_then(|model| self.project.by_name.get(&model).copied());
         let model = position.and_then(|position| {
@@ -25,8 +25,9 @@ impl Builder<'_> {
             ))
         });
         let (position, model, built) = model.ok_or_else(|| refuse("its model is not imported"))?;
-        let is_default =
-            |(name, value): (&str, &Node)| name == "is_incremental" && value.to_value() == false;
+        let is_default = |(name, value): (&str, &DocumentNode)| {
+            name == "is_incremental" && value.to_value() == false
+        };
         if unit
             .node
             .get("overrides")
@@ -46,9 +47,11 @@ impl Builder<'_> {
         );
         for given in items(&unit.node, "given") {
             let input = format!("{{{{ {} }}}}", text(given, "input").unwrap_or_default());
-            let (rendered, effects) =
-                self.jinja
-                    .render(position, &Place::new(&unit.file, given.line), &input);
+            let (rendered, effects) = self.jinja.render(
+                position,
+                &ProjectLocation::new(&unit.file, given.line),
+                &input,
+            );
             rendered?;
             let source = effects
                 .reads
@@ -79,10 +82,14 @@ impl Builder<'_> {
         ))
     }
 
-    fn rows(&self, node: &Node, place: &Place) -> Result<Vec<Row>, Refusal> {
+    fn rows(
+        &self,
+        node: &DocumentNode,
+        place: &ProjectLocation,
+    ) -> Result<Vec<FixtureRow>, ImportRejection> {
         match text(node, "format").as_deref().unwrap_or("dict") {
             "dict" => {
-                let cell = |(name, value): (&str, &Node)| {
+                let cell = |(name, value): (&str, &DocumentNode)| {
                     (
                         name.to_owned(),
                         value
@@ -98,7 +105,7 @@ impl Builder<'_> {
             "csv" => {
                 let csv = match text(node, "fixture").map(|name| self.project.fixtures.get(&name)) {
                     Some(file) => self.project.files.text(file.ok_or_else(|| {
-                        Refusal::new(place, "the file of its fixture is missing")
+                        ImportRejection::new(place, "the file of its fixture is missing")
                     })?)?,
                     None => text(node, "rows").unwrap_or_default(),
                 };
@@ -117,21 +124,26 @@ impl Builder<'_> {
                     .map(|row| header.iter().zip(row).map(cell).collect())
                     .collect())
             }
-            other => Err(Refusal::new(
+            other => Err(ImportRejection::new(
                 place,
                 format!("an example cannot have rows in the format `{other}`"),
             )),
         }
     }
 
-    fn table(&self, unit: &Entry, node: &Node, built: &Built) -> Result<String, Refusal> {
-        let place = Place::new(&unit.file, node.line);
+    fn table(
+        &self,
+        unit: &YamlEntry,
+        node: &DocumentNode,
+        built: &BuiltResource,
+    ) -> Result<String, ImportRejection> {
+        let place = ProjectLocation::new(&unit.file, node.line);
         let rows = self.rows(node, &place)?;
         let mut header: Vec<String> = Vec::new();
         for (name, _) in rows.iter().flatten() {
             let column = built
                 .column(name)
-                .ok_or_else(|| Refusal::new(&place, format!("`{name}` is not a column")))?;
+                .ok_or_else(|| ImportRejection::new(&place, format!("`{name}` is not a column")))?;
             if !header.contains(&column) {
                 header.push(column);
             }
@@ -153,7 +165,7 @@ impl Builder<'_> {
         let line = |cells: Option<Vec<String>>| {
             cells
                 .map(|cells| format!("      | {} |\n", cells.join(" | ")))
-                .ok_or_else(|| Refusal::new(&place, "a cell contains a line break"))
+                .ok_or_else(|| ImportRejection::new(&place, "a cell contains a line break"))
         };
         let mut table = line(header.iter().map(|name| cell(Some(name))).collect())?;
         for row in &rows {

@@ -1,19 +1,19 @@
 //! Reads the files of a project. Its author is not trusted, so no path and no link leads outside of its directory.
 
 use super::FORMAT;
-use super::report::{Findings, Place, Refusal};
+use super::report::{DbtFindings, ImportRejection, ProjectLocation};
 use crate::ImportError;
-use crate::document::{MAX_BYTES, Node};
+use crate::document::{DocumentNode, MAX_BYTES};
 use std::path::{Path, PathBuf};
 
 const MAX_DEPTH: usize = 32;
 
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct ProjectFiles {
     root: PathBuf,
 }
 
-impl Files {
+impl ProjectFiles {
     pub(super) fn new(root: &Path) -> std::io::Result<Self> {
         Ok(Self {
             root: root.canonicalize()?,
@@ -39,12 +39,12 @@ impl Files {
         }
     }
 
-    pub(super) fn text(&self, path: &str) -> Result<String, Refusal> {
+    pub(super) fn text(&self, path: &str) -> Result<String, ImportRejection> {
         self.text_up_to(path, MAX_BYTES)
     }
 
-    pub(super) fn text_up_to(&self, path: &str, bytes: usize) -> Result<String, Refusal> {
-        let refuse = |reason: String| Refusal::new(&Place::new(path, 1), reason);
+    pub(super) fn text_up_to(&self, path: &str, bytes: usize) -> Result<String, ImportRejection> {
+        let refuse = |reason: String| ImportRejection::new(&ProjectLocation::new(path, 1), reason);
         let real = self.resolve(path).map_err(refuse)?;
         // A seed that is a link to `.env` or `profiles.yml` would copy passwords into the workspace.
         if real.extension() != Path::new(path).extension() {
@@ -70,17 +70,18 @@ impl Files {
             .unwrap_or(text))
     }
 
-    pub(super) fn yaml(&self, path: &str) -> Result<Node, Refusal> {
+    pub(super) fn yaml(&self, path: &str) -> Result<DocumentNode, ImportRejection> {
         let text = self.text(path)?;
         let is_empty = text
             .lines()
             .map(str::trim)
             .all(|line| line.is_empty() || line.starts_with('#'));
-        Node::yaml(FORMAT, if is_empty { "{}" } else { &text }).map_err(|error| match error {
+        DocumentNode::yaml(FORMAT, if is_empty { "{}" } else { &text }).map_err(|error| match error
+        {
             ImportError::Unreadable { message, line, .. } => {
-                Refusal::new(&Place::new(path, line.unwrap_or(1)), message)
+                ImportRejection::new(&ProjectLocation::new(path, line.unwrap_or(1)), message)
             }
-            other => Refusal::new(&Place::new(path, 1), other.to_string()),
+            other => ImportRejection::new(&ProjectLocation::new(path, 1), other.to_string()),
         })
     }
 
@@ -100,8 +101,8 @@ impl Files {
     pub(super) fn below(
         &self,
         folder: &str,
-        named: &Place,
-        findings: &mut Findings,
+        named: &ProjectLocation,
+        findings: &mut DbtFindings,
     ) -> Vec<String> {
         let mut found = Vec::new();
         let mut open = if self.exists(folder) {
@@ -121,7 +122,7 @@ impl Files {
             match names {
                 Err(reason) => findings.refuse(
                     &format!("directory `{folder}`"),
-                    &Refusal::new(named, reason),
+                    &ImportRejection::new(named, reason),
                 ),
                 Ok(names) => {
                     for path in names.iter().map(|name| format!("{folder}/{name}")) {

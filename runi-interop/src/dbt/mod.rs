@@ -8,7 +8,7 @@
 //! workspace, examples   → files, which the compiler checks
 //! ```
 //!
-//! Whatever is left out, or means something else afterwards, is a [`Finding`].
+//! Whatever is left out, or means something else afterwards, is a [`DbtFinding`].
 
 mod build;
 mod examples;
@@ -22,7 +22,7 @@ mod tables;
 mod tests;
 mod workspace;
 
-pub use report::{Effect, Finding, Import, Item, Kind};
+pub use report::{DbtFinding, DbtResourceKind, Effect, Import, ImportedResource};
 
 use crate::ImportError;
 use serde::Serialize;
@@ -85,9 +85,9 @@ pub struct Options {
 /// `dbt_project.yml` cannot be read. Problems in other files are findings.
 pub fn import(directory: &Path, options: &Options) -> Result<Import, ImportError> {
     let work = || {
-        let mut findings = report::Findings::default();
-        let project = project::Project::load(directory, options, &mut findings)?;
-        workspace::write(build::Builder::run(&project, findings))
+        let mut findings = report::DbtFindings::default();
+        let project = project::DbtProject::load(directory, options, &mut findings)?;
+        workspace::write(build::ResourceBuilder::run(&project, findings))
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()

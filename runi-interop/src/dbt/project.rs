@@ -1,12 +1,12 @@
 //! Finds the resources of a project, its macros, and the settings of `dbt_project.yml` and of the profile.
 
-use super::files::Files;
-use super::jinja::{self, Library};
-use super::report::{Effect, Findings, Kind, Place, Refusal};
-use super::tests::Generic;
+use super::files::ProjectFiles;
+use super::jinja::{self, MacroLibrary};
+use super::report::{DbtFindings, DbtResourceKind, Effect, ImportRejection, ProjectLocation};
+use super::tests::GenericTest;
 use super::{Dialect, FORMAT, Options, PROJECT_FILE};
 use crate::ImportError;
-use crate::document::Node;
+use crate::document::DocumentNode;
 use crate::names::ascii_name;
 use runi_model::name::slug;
 use serde_json::Value;
@@ -31,29 +31,29 @@ const MAPS: &[&str] = &[
 ];
 
 #[derive(Debug, Clone)]
-pub(super) struct Setting {
+pub(super) struct ConfigValue {
     pub(super) value: Value,
-    pub(super) place: Place,
+    pub(super) place: ProjectLocation,
 }
 
-pub(super) type Config = BTreeMap<String, Setting>;
+pub(super) type ResourceConfig = BTreeMap<String, ConfigValue>;
 
 /// An entry of a YAML file.
 #[derive(Debug, Clone)]
-pub(super) struct Entry {
+pub(super) struct YamlEntry {
     pub(super) file: String,
-    pub(super) node: Node,
+    pub(super) node: DocumentNode,
 }
 
-impl Entry {
-    pub(super) fn place(&self) -> Place {
-        Place::new(&self.file, self.node.line)
+impl YamlEntry {
+    pub(super) fn place(&self) -> ProjectLocation {
+        ProjectLocation::new(&self.file, self.node.line)
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Resource {
-    pub(super) kind: Kind,
+pub(super) struct DbtResource {
+    pub(super) kind: DbtResourceKind,
     /// Its name in dbt; for a source, `source.table`.
     pub(super) name: String,
     /// Its name in the workspace.
@@ -61,22 +61,22 @@ pub(super) struct Resource {
     /// The directories of its files in the workspace, each followed by `/`.
     pub(super) folder: String,
     /// Where `code` begins.
-    pub(super) place: Place,
+    pub(super) place: ProjectLocation,
     /// The template of its query.
     pub(super) code: String,
-    pub(super) config: Config,
+    pub(super) config: ResourceConfig,
     /// The entries that describe it and its columns.
-    pub(super) properties: Vec<Entry>,
-    pub(super) generic: Option<Generic>,
+    pub(super) properties: Vec<YamlEntry>,
+    pub(super) generic: Option<GenericTest>,
 }
 
-impl Resource {
+impl DbtResource {
     pub(super) fn subject(&self) -> String {
         format!("{} `{}`", self.kind, self.name)
     }
 
     /// The first line with this text, or else the first line of all. Lines of the rendered SQL are not those of the template.
-    pub(super) fn line_with(&self, text: &str) -> Place {
+    pub(super) fn line_with(&self, text: &str) -> ProjectLocation {
         let text = text.to_lowercase();
         let has_text = |line: &str| {
             line.split("--")
@@ -89,33 +89,34 @@ impl Resource {
 }
 
 #[derive(Debug)]
-pub(super) struct Project {
-    pub(super) files: Files,
+pub(super) struct DbtProject {
+    pub(super) files: ProjectFiles,
     pub(super) name: String,
     pub(super) dialect: Dialect,
-    pub(super) library: Library,
-    pub(super) resources: Vec<Resource>,
+    pub(super) library: MacroLibrary,
+    pub(super) resources: Vec<DbtResource>,
     /// The positions of the resources that `ref` and `source` can name.
     pub(super) by_name: BTreeMap<String, usize>,
-    pub(super) unit_tests: Vec<Entry>,
+    pub(super) unit_tests: Vec<YamlEntry>,
     /// The files with rows for unit tests, by name.
     pub(super) fixtures: BTreeMap<String, String>,
     /// The owners of groups.
-    pub(super) groups: BTreeMap<String, Node>,
+    pub(super) groups: BTreeMap<String, DocumentNode>,
     /// The file of DuckDB that the profile names.
     pub(super) database: Option<String>,
-    settings: Node,
+    settings: DocumentNode,
     taken: BTreeSet<String>,
 }
 
-impl Project {
+impl DbtProject {
     pub(super) fn load(
         directory: &Path,
         options: &Options,
-        findings: &mut Findings,
+        findings: &mut DbtFindings,
     ) -> Result<Self, ImportError> {
         let unreadable = |reason: &str, line| ImportError::unreadable(PROJECT_FILE, reason, line);
-        let files = Files::new(directory).map_err(|error| unreadable(&error.to_string(), None))?;
+        let files =
+            ProjectFiles::new(directory).map_err(|error| unreadable(&error.to_string(), None))?;
         let settings = files
             .yaml(PROJECT_FILE)
             .map_err(|refusal| unreadable(&refusal.reason, Some(refusal.place.line)))?;
@@ -128,7 +129,7 @@ impl Project {
             findings.add(Effect::Changed, &place_of(&settings, "profile"), "the dialect", reason);
             Dialect::DuckDb
         });
-        let library = Library::new(&name, dialect, target.unwrap_or_else(|| "dev".to_owned()));
+        let library = MacroLibrary::new(&name, dialect, target.unwrap_or_else(|| "dev".to_owned()));
         let mut project = Self {
             files,
             name,
@@ -165,7 +166,7 @@ impl Project {
         if project.files.exists(".dbtignore") {
             findings.add(
                 Effect::Changed,
-                &Place::new(".dbtignore", 1),
+                &ProjectLocation::new(".dbtignore", 1),
                 "`.dbtignore`",
                 "the files that it names are imported, too",
             );
@@ -182,7 +183,8 @@ impl Project {
             .flat_map(entries)
             .map(|(name, node)| (name.to_owned(), node.to_value()));
         let parse = |text: &str| {
-            Node::yaml(FORMAT, text).map_or_else(|_| Value::from(text), |node| node.to_value())
+            DocumentNode::yaml(FORMAT, text)
+                .map_or_else(|_| Value::from(text), |node| node.to_value())
         };
         self.library.variables = written
             .chain(
@@ -195,7 +197,7 @@ impl Project {
     }
 
     /// Reads the macros of the packages that `dbt deps` has installed.
-    fn read_packages(&mut self, findings: &mut Findings) {
+    fn read_packages(&mut self, findings: &mut DbtFindings) {
         let installed = text(&self.settings, "packages-install-path")
             .unwrap_or_else(|| "dbt_packages".to_owned());
         for folder in self
@@ -220,7 +222,7 @@ impl Project {
             };
             let (name, place) = (
                 text(&settings, "name").unwrap_or_default(),
-                Place::new(&file, 1),
+                ProjectLocation::new(&file, 1),
             );
             let mut below = |key: &str, default: &str| -> Vec<String> {
                 let paths = paths(&settings, key, default);
@@ -252,7 +254,7 @@ impl Project {
         }
     }
 
-    fn read_files(&mut self, findings: &mut Findings) {
+    fn read_files(&mut self, findings: &mut DbtFindings) {
         let mut documents = Vec::new();
         for section in ["macro", "seed", "model", "snapshot", "test", "analysis"] {
             let key = format!("{section}-paths");
@@ -275,7 +277,7 @@ impl Project {
                     let read = if file.ends_with(".yml") || file.ends_with(".yaml") {
                         self.files.yaml(&file).map(|node| {
                             documents.push((
-                                Entry {
+                                YamlEntry {
                                     file: file.clone(),
                                     node,
                                 },
@@ -306,13 +308,13 @@ impl Project {
         section: &str,
         file: &str,
         inner: &[String],
-        findings: &mut Findings,
-    ) -> Result<(), Refusal> {
+        findings: &mut DbtFindings,
+    ) -> Result<(), ImportRejection> {
         let Some((last, folders)) = inner.split_last() else {
             return Ok(());
         };
         let (name, extension) = last.rsplit_once('.').unwrap_or((last, ""));
-        let place = Place::new(file, 1);
+        let place = ProjectLocation::new(file, 1);
         match (section, folders.first().map(String::as_str), extension) {
             (_, _, "md") | ("macro", _, "sql") | ("test", Some("generic"), "sql") => {
                 self.library.add(&self.name, file, &self.files.text(file)?);
@@ -321,18 +323,18 @@ impl Project {
                 self.fixtures.insert(name.to_owned(), file.to_owned());
             }
             ("seed", _, "csv") => {
-                self.add(Kind::Seed, name, folders, place, String::new())?;
+                self.add(DbtResourceKind::Seed, name, folders, place, String::new())?;
             }
             ("model" | "test", _, "sql") => {
                 let kind = if section == "model" {
-                    Kind::Model
+                    DbtResourceKind::Model
                 } else {
-                    Kind::Test
+                    DbtResourceKind::Test
                 };
                 self.add(kind, name, folders, place, self.files.text(file)?)?;
             }
             ("model", _, "py") => {
-                self.add(Kind::Model, name, folders, place, String::new())?;
+                self.add(DbtResourceKind::Model, name, folders, place, String::new())?;
             }
             ("snapshot", _, "sql") => {
                 let code = self.files.text(file)?;
@@ -341,11 +343,14 @@ impl Project {
                     .filter(|block| block.kind == "snapshot")
                     .collect();
                 if blocks.is_empty() {
-                    return Err(Refusal::new(&place, "it has no complete `snapshot` block"));
+                    return Err(ImportRejection::new(
+                        &place,
+                        "it has no complete `snapshot` block",
+                    ));
                 }
                 for block in blocks {
                     self.add(
-                        Kind::Snapshot,
+                        DbtResourceKind::Snapshot,
                         block.name,
                         folders,
                         place.below(block.line),
@@ -367,27 +372,27 @@ impl Project {
     /// Adds a resource with the settings that `dbt_project.yml` has for its directories, and returns its position.
     pub(super) fn add(
         &mut self,
-        kind: Kind,
+        kind: DbtResourceKind,
         name: &str,
         folders: &[String],
-        place: Place,
+        place: ProjectLocation,
         code: String,
-    ) -> Result<usize, Refusal> {
+    ) -> Result<usize, ImportRejection> {
         let position = self.resources.len();
-        if kind != Kind::Test {
+        if kind != DbtResourceKind::Test {
             if let Some(other) = self
                 .by_name
                 .get(name)
                 .and_then(|other| self.resources.get(*other))
             {
-                return Err(Refusal::new(
+                return Err(ImportRejection::new(
                     &place,
                     format!("`{}` defines `{name}`, too", other.place.file),
                 ));
             }
             self.by_name.insert(name.to_owned(), position);
         }
-        let mut config = Config::new();
+        let mut config = ResourceConfig::new();
         for section in [format!("{kind}s"), format!("data_{kind}s")] {
             let mut level = self.settings.get(&section);
             let mut path = [self.name.as_str()]
@@ -396,7 +401,7 @@ impl Project {
                 .chain(name.split('.'));
             while let Some(node) = level {
                 // Without a `+`, most maps are directories.
-                let is_setting = |key: &str, node: &Node| {
+                let is_setting = |key: &str, node: &DocumentNode| {
                     key.starts_with('+') || node.entries().is_none() || MAPS.contains(&key)
                 };
                 for (key, node) in
@@ -406,20 +411,20 @@ impl Project {
                         &mut config,
                         key.trim_start_matches('+'),
                         node.to_value(),
-                        Place::new(PROJECT_FILE, node.line),
+                        ProjectLocation::new(PROJECT_FILE, node.line),
                     );
                 }
                 level = path.next().and_then(|part| node.get(part));
             }
         }
-        let first = (kind != Kind::Model).then(|| format!("{kind}s"));
+        let first = (kind != DbtResourceKind::Model).then(|| format!("{kind}s"));
         let parts = first
             .into_iter()
             .chain(folders.iter().map(|folder| slug(folder)))
             .filter(|part| !part.is_empty());
         let folder = parts.map(|part| part + "/").collect();
         let id = self.new_id(name);
-        self.resources.push(Resource {
+        self.resources.push(DbtResource {
             kind,
             name: name.to_owned(),
             id,
@@ -451,7 +456,7 @@ impl Project {
 }
 
 /// The name and the settings of the default target. The user's own profiles are not read, because they contain passwords.
-fn profile(files: &Files, settings: &Node) -> Option<(String, Node)> {
+fn profile(files: &ProjectFiles, settings: &DocumentNode) -> Option<(String, DocumentNode)> {
     let profiles = files.yaml("profiles.yml").ok()?;
     let profile = profiles.get(&text(settings, "profile")?)?;
     let (target, outputs) = (text(profile, "target"), profile.get("outputs")?);
@@ -467,13 +472,13 @@ fn profile(files: &Files, settings: &Node) -> Option<(String, Node)> {
     Some((name.to_owned(), output.clone()))
 }
 
-fn paths(settings: &Node, key: &str, default: &str) -> Vec<String> {
-    let Some(listed) = settings.get(key).and_then(Node::list) else {
+fn paths(settings: &DocumentNode, key: &str, default: &str) -> Vec<String> {
+    let Some(listed) = settings.get(key).and_then(DocumentNode::list) else {
         return vec![default.to_owned()];
     };
     listed
         .iter()
-        .filter_map(Node::scalar)
+        .filter_map(DocumentNode::scalar)
         .map(|path| {
             path.trim_start_matches("./")
                 .trim_end_matches('/')
@@ -482,14 +487,19 @@ fn paths(settings: &Node, key: &str, default: &str) -> Vec<String> {
         .collect()
 }
 
-fn place_of(settings: &Node, key: &str) -> Place {
-    Place::new(PROJECT_FILE, settings.get(key).map_or(1, |node| node.line))
+fn place_of(settings: &DocumentNode, key: &str) -> ProjectLocation {
+    ProjectLocation::new(PROJECT_FILE, settings.get(key).map_or(1, |node| node.line))
 }
 
 /// Replaces a setting. Maps are merged, as in dbt.
-pub(super) fn set(config: &mut Config, key: &str, mut value: Value, place: Place) {
+pub(super) fn set(
+    config: &mut ResourceConfig,
+    key: &str,
+    mut value: Value,
+    place: ProjectLocation,
+) {
     if let (
-        Some(Setting {
+        Some(ConfigValue {
             value: Value::Object(mut earlier),
             ..
         }),
@@ -499,18 +509,20 @@ pub(super) fn set(config: &mut Config, key: &str, mut value: Value, place: Place
         earlier.append(later);
         *later = earlier;
     }
-    config.insert(key.to_owned(), Setting { value, place });
+    config.insert(key.to_owned(), ConfigValue { value, place });
 }
 
-pub(super) fn text(node: &Node, key: &str) -> Option<String> {
+pub(super) fn text(node: &DocumentNode, key: &str) -> Option<String> {
     node.get(key)?.scalar()
 }
 
-pub(super) fn items<'n>(node: &'n Node, key: &str) -> &'n [Node] {
-    node.get(key).and_then(Node::list).unwrap_or_default()
+pub(super) fn items<'n>(node: &'n DocumentNode, key: &str) -> &'n [DocumentNode] {
+    node.get(key)
+        .and_then(DocumentNode::list)
+        .unwrap_or_default()
 }
 
-pub(super) fn entries(node: &Node) -> impl Iterator<Item = (&str, &Node)> {
+pub(super) fn entries(node: &DocumentNode) -> impl Iterator<Item = (&str, &DocumentNode)> {
     node.entries()
         .into_iter()
         .flat_map(|entries| entries.iter())

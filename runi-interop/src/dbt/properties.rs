@@ -1,9 +1,9 @@
 //! Reads the YAML files of a project: descriptions, settings, sources, tests and snapshots.
 
-use super::project::{Entry, Project, Setting, entries, items, set, text};
-use super::report::{Effect, Findings, Kind, Place, Refusal};
-use super::tests::Generic;
-use crate::document::Node;
+use super::project::{ConfigValue, DbtProject, YamlEntry, entries, items, set, text};
+use super::report::{DbtFindings, DbtResourceKind, Effect, ImportRejection, ProjectLocation};
+use super::tests::GenericTest;
+use crate::document::DocumentNode;
 use serde_json::Map;
 
 /// The keys of a model, a seed, a snapshot or a table that are read elsewhere.
@@ -40,12 +40,12 @@ const OF_TESTS: &[&str] = &[
     "meta",
 ];
 
-impl Project {
+impl DbtProject {
     pub(super) fn read_properties(
         &mut self,
-        document: &Entry,
+        document: &YamlEntry,
         folders: &[String],
-        findings: &mut Findings,
+        findings: &mut DbtFindings,
     ) {
         for (section, list) in entries(&document.node)
             .filter(|(section, _)| !["version", "macros", "anchors"].contains(section))
@@ -53,11 +53,14 @@ impl Project {
             if list.list().is_none() && !list.is_null() {
                 findings.refuse(
                     &format!("`{section}`"),
-                    &Refusal::new(&Place::new(&document.file, list.line), "it is not a list"),
+                    &ImportRejection::new(
+                        &ProjectLocation::new(&document.file, list.line),
+                        "it is not a list",
+                    ),
                 );
             }
             for node in list.list().unwrap_or_default() {
-                let entry = Entry {
+                let entry = YamlEntry {
                     file: document.file.clone(),
                     node: node.clone(),
                 };
@@ -67,7 +70,7 @@ impl Project {
                 match (section, text(node, "relation")) {
                     ("snapshots", Some(relation)) => {
                         let added = self.add(
-                            Kind::Snapshot,
+                            DbtResourceKind::Snapshot,
                             &name,
                             folders,
                             entry.place(),
@@ -94,10 +97,9 @@ impl Project {
                         .groups
                         .extend(node.get("owner").map(|owner| (name, owner.clone()))),
                     ("tests" | "data_tests", _) => {
-                        let position = self
-                            .resources
-                            .iter()
-                            .position(|test| test.kind == Kind::Test && test.name == name);
+                        let position = self.resources.iter().position(|test| {
+                            test.kind == DbtResourceKind::Test && test.name == name
+                        });
                         position.into_iter().for_each(|position| {
                             self.describe(position, &entry, folders, findings)
                         });
@@ -120,9 +122,9 @@ impl Project {
     fn read_versions(
         &mut self,
         name: &str,
-        entry: &Entry,
+        entry: &YamlEntry,
         folders: &[String],
-        findings: &mut Findings,
+        findings: &mut DbtFindings,
     ) {
         let mut versions = Vec::new();
         for version in items(&entry.node, "versions") {
@@ -155,12 +157,12 @@ impl Project {
     fn read_source(
         &mut self,
         source: &str,
-        entry: &Entry,
+        entry: &YamlEntry,
         folders: &[String],
-        findings: &mut Findings,
-    ) -> Result<(), Refusal> {
+        findings: &mut DbtFindings,
+    ) -> Result<(), ImportRejection> {
         for node in items(&entry.node, "tables") {
-            let table = Entry {
+            let table = YamlEntry {
                 file: entry.file.clone(),
                 node: node.clone(),
             };
@@ -172,12 +174,18 @@ impl Project {
             let is_seed = |position: &usize| {
                 self.resources
                     .get(*position)
-                    .is_some_and(|resource| resource.kind == Kind::Seed)
+                    .is_some_and(|resource| resource.kind == DbtResourceKind::Seed)
             };
             let seed = self.by_name.get(&identifier).copied().filter(is_seed);
             let position = match seed {
                 Some(seed) => seed,
-                None => self.add(Kind::Source, &full_name, &[], table.place(), String::new())?,
+                None => self.add(
+                    DbtResourceKind::Source,
+                    &full_name,
+                    &[],
+                    table.place(),
+                    String::new(),
+                )?,
             };
             if seed.is_none() {
                 self.configure(position, entry);
@@ -203,14 +211,14 @@ impl Project {
                 resource
                     .config
                     .entry("identifier".to_owned())
-                    .or_insert_with(|| Setting {
+                    .or_insert_with(|| ConfigValue {
                         value: identifier.into(),
                         place: table.place(),
                     });
                 resource
                     .config
                     .entry("schema".to_owned())
-                    .or_insert_with(|| Setting {
+                    .or_insert_with(|| ConfigValue {
                         value: source.into(),
                         place: entry.place(),
                     });
@@ -220,7 +228,7 @@ impl Project {
     }
 
     /// Takes the settings of an entry. Its unknown keys count as settings, so that they are reported with these.
-    fn configure(&mut self, position: usize, entry: &Entry) {
+    fn configure(&mut self, position: usize, entry: &YamlEntry) {
         let Some(resource) = self.resources.get_mut(position) else {
             return;
         };
@@ -230,7 +238,7 @@ impl Project {
                 &mut resource.config,
                 key,
                 node.to_value(),
-                Place::new(&entry.file, node.line),
+                ProjectLocation::new(&entry.file, node.line),
             );
         }
     }
@@ -238,9 +246,9 @@ impl Project {
     fn describe(
         &mut self,
         position: usize,
-        entry: &Entry,
+        entry: &YamlEntry,
         folders: &[String],
-        findings: &mut Findings,
+        findings: &mut DbtFindings,
     ) {
         self.configure(position, entry);
         let Some(resource) = self.resources.get_mut(position) else {
@@ -253,14 +261,14 @@ impl Project {
             .flat_map(entries)
             .filter(|(key, _)| !OF_COLUMNS.contains(key))
         {
-            findings.ignore(&Place::new(&entry.file, node.line), key);
+            findings.ignore(&ProjectLocation::new(&entry.file, node.line), key);
         }
         for (column, node) in [(None, &entry.node)]
             .into_iter()
             .chain(columns.iter().map(|column| (text(column, "name"), column)))
         {
             for test in items(node, "tests").iter().chain(items(node, "data_tests")) {
-                let place = Place::new(&entry.file, test.line);
+                let place = ProjectLocation::new(&entry.file, test.line);
                 if let Err(refusal) = self.add_test(position, column.clone(), test, folders, &place)
                 {
                     findings.refuse("a test", &refusal);
@@ -273,10 +281,10 @@ impl Project {
         &mut self,
         target: usize,
         column: Option<String>,
-        test: &Node,
+        test: &DocumentNode,
         folders: &[String],
-        place: &Place,
-    ) -> Result<(), Refusal> {
+        place: &ProjectLocation,
+    ) -> Result<(), ImportRejection> {
         let named = test
             .scalar()
             .or_else(|| text(test, "test_name"))
@@ -286,7 +294,7 @@ impl Project {
                 .next()
                 .map(|(name, body)| (name.to_owned(), body))
         });
-        let (name, body) = named.ok_or_else(|| Refusal::new(place, "it has no name"))?;
+        let (name, body) = named.ok_or_else(|| ImportRejection::new(place, "it has no name"))?;
         let nested = |key: &str| body.get(key).into_iter().flat_map(entries);
         let (settings, given): (Vec<_>, Vec<_>) =
             entries(body).partition(|(key, _)| OF_TESTS.contains(key));
@@ -313,17 +321,23 @@ impl Project {
         ];
         let title = text(body, "name")
             .unwrap_or_else(|| parts.into_iter().flatten().collect::<Vec<_>>().join("_"));
-        let position = self.add(Kind::Test, &title, folders, place.clone(), String::new())?;
+        let position = self.add(
+            DbtResourceKind::Test,
+            &title,
+            folders,
+            place.clone(),
+            String::new(),
+        )?;
         if let Some(resource) = self.resources.get_mut(position) {
             for (key, node) in settings.into_iter().chain(nested("config")) {
                 set(
                     &mut resource.config,
                     key,
                     node.to_value(),
-                    Place::new(&place.file, node.line),
+                    ProjectLocation::new(&place.file, node.line),
                 );
             }
-            resource.generic = Some(Generic {
+            resource.generic = Some(GenericTest {
                 name,
                 target,
                 column,

@@ -9,9 +9,9 @@ use std::fmt;
 #[derive(Debug, Clone, Serialize)]
 pub struct Import {
     pub dialect: Dialect,
-    pub imported: Vec<Item>,
+    pub imported: Vec<ImportedResource>,
     /// Sorted by effect, file and line.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<DbtFinding>,
     /// The texts of the workspace, by path.
     #[serde(skip)]
     pub files: BTreeMap<String, String>,
@@ -21,7 +21,7 @@ impl Import {
     /// Such as `5 models, 1 seed`.
     #[must_use]
     pub fn summary(&self) -> String {
-        let mut counts = BTreeMap::<Kind, usize>::new();
+        let mut counts = BTreeMap::<DbtResourceKind, usize>::new();
         for item in &self.imported {
             *counts.entry(item.kind).or_default() += 1;
         }
@@ -38,8 +38,8 @@ impl Import {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Item {
-    pub kind: Kind,
+pub struct ImportedResource {
+    pub kind: DbtResourceKind,
     /// Its name in dbt.
     pub name: String,
     /// The file of the workspace that has it now.
@@ -48,7 +48,7 @@ pub struct Item {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum DbtResourceKind {
     Model,
     Seed,
     Source,
@@ -57,7 +57,7 @@ pub enum Kind {
     UnitTest,
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for DbtResourceKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Model => "model",
@@ -71,7 +71,7 @@ impl fmt::Display for Kind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Finding {
+pub struct DbtFinding {
     pub effect: Effect,
     /// Relative to the project.
     pub file: String,
@@ -105,12 +105,12 @@ impl fmt::Display for Effect {
 
 /// A line of a file of the project.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct ProjectLocation {
     pub(super) file: String,
     pub(super) line: u32,
 }
 
-impl Place {
+impl ProjectLocation {
     pub(super) fn new(file: &str, line: u32) -> Self {
         Self {
             file: file.to_owned(),
@@ -128,13 +128,13 @@ impl Place {
 
 /// Why something cannot be imported.
 #[derive(Debug, Clone)]
-pub(super) struct Refusal {
-    pub(super) place: Place,
+pub(super) struct ImportRejection {
+    pub(super) place: ProjectLocation,
     pub(super) reason: String,
 }
 
-impl Refusal {
-    pub(super) fn new(place: &Place, reason: impl Into<String>) -> Self {
+impl ImportRejection {
+    pub(super) fn new(place: &ProjectLocation, reason: impl Into<String>) -> Self {
         Self {
             place: place.clone(),
             reason: reason.into(),
@@ -144,12 +144,18 @@ impl Refusal {
 
 /// Each finding is kept once, however many models share its setting.
 #[derive(Debug, Default)]
-pub(super) struct Findings(pub(super) BTreeSet<Finding>);
+pub(super) struct DbtFindings(pub(super) BTreeSet<DbtFinding>);
 
-impl Findings {
-    pub(super) fn add(&mut self, effect: Effect, place: &Place, subject: &str, reason: &str) {
+impl DbtFindings {
+    pub(super) fn add(
+        &mut self,
+        effect: Effect,
+        place: &ProjectLocation,
+        subject: &str,
+        reason: &str,
+    ) {
         let short = |text: &str| one_line(text).chars().take(500).collect();
-        self.0.insert(Finding {
+        self.0.insert(DbtFinding {
             effect,
             file: one_line(&place.file),
             line: place.line,
@@ -158,7 +164,7 @@ impl Findings {
         });
     }
 
-    pub(super) fn refuse(&mut self, subject: &str, refusal: &Refusal) {
+    pub(super) fn refuse(&mut self, subject: &str, refusal: &ImportRejection) {
         self.add(
             Effect::NotImported,
             &refusal.place,
@@ -168,7 +174,7 @@ impl Findings {
     }
 
     /// Reports a key of a file that the import does not use.
-    pub(super) fn ignore(&mut self, place: &Place, key: &str) {
+    pub(super) fn ignore(&mut self, place: &ProjectLocation, key: &str) {
         let reason = match key {
             "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "on-run-start" | "on-run-end"
             | "sql_header" => {

@@ -1,9 +1,9 @@
 //! Finds the columns of seeds and sources.
 
 use super::Dialect;
-use super::build::{Builder, Built};
-use super::project::{Config, Resource, items, plain, text};
-use super::report::{Place, Refusal};
+use super::build::{BuiltResource, ResourceBuilder};
+use super::project::{DbtResource, ResourceConfig, items, plain, text};
+use super::report::{ImportRejection, ProjectLocation};
 use super::sql::data_type;
 use chrono::{NaiveDate, NaiveDateTime};
 use runi_lang::syntax::write;
@@ -21,8 +21,8 @@ pub(super) const CONNECTION: &str = "warehouse";
 pub(super) fn read_csv(
     text: &str,
     delimiter: u8,
-    place: &Place,
-) -> Result<Vec<csv::StringRecord>, Refusal> {
+    place: &ProjectLocation,
+) -> Result<Vec<csv::StringRecord>, ImportRejection> {
     let mut reader = csv::ReaderBuilder::new()
         .has_headers(false)
         .delimiter(delimiter)
@@ -32,7 +32,7 @@ pub(super) fn read_csv(
             .position()
             .and_then(|position| usize::try_from(position.line()).ok())
             .unwrap_or(1);
-        Refusal::new(
+        ImportRejection::new(
             &place.below(line.saturating_sub(1)),
             "the row has another number of cells than the header",
         )
@@ -83,10 +83,15 @@ fn csv_line<'c>(cells: impl Iterator<Item = &'c str>) -> String {
     cells.map(quoted).collect::<Vec<_>>().join(",") + "\n"
 }
 
-impl Builder<'_> {
-    fn known_type(&self, column: &str, name: &str, place: &Place) -> Result<DataType, Refusal> {
+impl ResourceBuilder<'_> {
+    fn known_type(
+        &self,
+        column: &str,
+        name: &str,
+        place: &ProjectLocation,
+    ) -> Result<DataType, ImportRejection> {
         data_type(name, self.project.dialect).ok_or_else(|| {
-            Refusal::new(
+            ImportRejection::new(
                 place,
                 format!("the import does not know the type `{name}` of `{column}`"),
             )
@@ -96,9 +101,9 @@ impl Builder<'_> {
     pub(super) fn seed(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
-    ) -> Result<Built, Refusal> {
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
+    ) -> Result<BuiltResource, ImportRejection> {
         self.csv(position, resource, config, &resource.place.file)
     }
 
@@ -106,11 +111,11 @@ impl Builder<'_> {
     fn csv(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
         file: &str,
-    ) -> Result<Built, Refusal> {
-        let place = Place::new(file, 1);
+    ) -> Result<BuiltResource, ImportRejection> {
+        let place = ProjectLocation::new(file, 1);
         let delimiter = self
             .take(position, config, "delimiter")?
             .and_then(|text| text.bytes().next())
@@ -122,7 +127,7 @@ impl Builder<'_> {
         )?;
         let (header, rows) = records
             .split_first()
-            .ok_or_else(|| Refusal::new(&place, "the file has no header"))?;
+            .ok_or_else(|| ImportRejection::new(&place, "the file has no header"))?;
         let declared = config.remove("column_types");
         let is_null =
             |cell: &str| cell.trim().is_empty() || cell.trim().eq_ignore_ascii_case("null");
@@ -181,18 +186,18 @@ impl Builder<'_> {
                 },
             ));
         }
-        Ok(Built {
+        Ok(BuiltResource {
             csv: Some(csv),
-            ..Built::new(resource, &schema)
+            ..BuiltResource::new(resource, &schema)
         })
     }
 
     pub(super) fn source(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
-    ) -> Result<Built, Refusal> {
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
+    ) -> Result<BuiltResource, ImportRejection> {
         let table = self
             .take(position, config, "identifier")?
             .unwrap_or_default();
@@ -211,7 +216,7 @@ impl Builder<'_> {
         }) {
             // An address can contain a password, so it must not get into a message.
             if !file.ends_with(".csv") || file.contains("://") {
-                return Err(Refusal::new(
+                return Err(ImportRejection::new(
                     &resource.place,
                     "its `external_location` is not the path of a CSV file in the project",
                 ));
@@ -223,13 +228,14 @@ impl Builder<'_> {
             );
             return self
                 .csv(position, resource, config, &file)
-                .map_err(|refusal| Refusal::new(&resource.place, refusal.reason));
+                .map_err(|refusal| ImportRejection::new(&resource.place, refusal.reason));
         }
-        let mut built = Built::new(resource, &self.declared_columns(resource)?);
+        let mut built = BuiltResource::new(resource, &self.declared_columns(resource)?);
         let schema = self.take(position, config, "schema")?.unwrap_or_default();
         let quoted = |text: &str| {
-            write::text(text)
-                .ok_or_else(|| Refusal::new(&resource.place, "its name contains a line break"))
+            write::text(text).ok_or_else(|| {
+                ImportRejection::new(&resource.place, "its name contains a line break")
+            })
         };
         let table = quoted(&format!("{schema}.{table}"))?;
         let (location, reason) = match (self.project.dialect, &self.project.database) {
@@ -262,7 +268,7 @@ impl Builder<'_> {
     }
 
     /// The columns in dbt's catalog, or else those of the YAML file.
-    fn declared_columns(&mut self, resource: &Resource) -> Result<Schema, Refusal> {
+    fn declared_columns(&mut self, resource: &DbtResource) -> Result<Schema, ImportRejection> {
         let entry = self.catalog.get("sources").and_then(|sources| {
             sources.get(format!("source.{}.{}", self.project.name, resource.name))
         });
@@ -288,7 +294,7 @@ impl Builder<'_> {
         }
         let unknown = || {
             let reason = "the types of its columns are unknown; run `dbt docs generate`, or give each column a `data_type`";
-            Refusal::new(&resource.place, reason)
+            ImportRejection::new(&resource.place, reason)
         };
         let mut schema = Schema::default();
         for (name, ty) in columns {

@@ -1,8 +1,8 @@
 //! Turns tests into rules of contracts. A test that no rule expresses exactly becomes a scenario that runs its query.
 
-use super::build::{Builder, Built, State};
-use super::project::{Config, Resource, Setting, plain, text};
-use super::report::{Effect, Kind, Refusal};
+use super::build::{BuildState, BuiltResource, ResourceBuilder};
+use super::project::{ConfigValue, DbtResource, ResourceConfig, plain, text};
+use super::report::{DbtResourceKind, Effect, ImportRejection};
 use super::sql::literal;
 use crate::check::find_errors;
 use runi_model::contract::{Contract, Duplicates, Key, OnFail, Reference, Rule, ValueRange};
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 /// A test in a YAML file.
 #[derive(Debug)]
-pub(super) struct Generic {
+pub(super) struct GenericTest {
     /// Such as `unique` or `dbt_utils.accepted_range`.
     pub(super) name: String,
     /// The position of the tested resource.
@@ -21,9 +21,9 @@ pub(super) struct Generic {
     pub(super) arguments: Map<String, Value>,
 }
 
-impl Generic {
+impl GenericTest {
     /// A template that calls the macro of the test, for the rows that pass the `filter`.
-    pub(super) fn code(&self, filter: Option<Setting>) -> String {
+    pub(super) fn code(&self, filter: Option<ConfigValue>) -> String {
         let mut model = format!("__relation({})", self.target);
         if let Some(filter) = filter {
             model = format!(
@@ -80,7 +80,7 @@ fn expression(value: &Value) -> String {
 /// Adds the rule that means the same as the test.
 fn add_rule(
     contract: &mut Contract,
-    generic: &Generic,
+    generic: &GenericTest,
     column: &str,
     on_fail: Option<OnFail>,
 ) -> Option<()> {
@@ -166,9 +166,13 @@ fn add_rule(
     Some(())
 }
 
-impl<'p> Builder<'p> {
+impl<'p> ResourceBuilder<'p> {
     /// Whether the test only warns.
-    fn warns(&mut self, position: usize, config: &mut Config) -> Result<bool, Refusal> {
+    fn warns(
+        &mut self,
+        position: usize,
+        config: &mut ResourceConfig,
+    ) -> Result<bool, ImportRejection> {
         Ok(self
             .take(position, config, "severity")?
             .is_some_and(|severity| severity.trim().eq_ignore_ascii_case("warn")))
@@ -178,9 +182,9 @@ impl<'p> Builder<'p> {
     pub(super) fn test_settings(
         &mut self,
         position: usize,
-        test: &Resource,
-        config: &mut Config,
-    ) -> Result<bool, Refusal> {
+        test: &DbtResource,
+        config: &mut ResourceConfig,
+    ) -> Result<bool, ImportRejection> {
         for (key, setting) in ["error_if", "warn_if", "fail_calc"]
             .into_iter()
             .filter_map(|key| config.remove_entry(key))
@@ -202,8 +206,8 @@ impl<'p> Builder<'p> {
     fn candidate(
         &mut self,
         position: usize,
-        tested: &Built,
-    ) -> Option<(&'p Generic, String, Option<OnFail>)> {
+        tested: &BuiltResource,
+    ) -> Option<(&'p GenericTest, String, Option<OnFail>)> {
         let test = self
             .project
             .resources
@@ -229,20 +233,20 @@ impl<'p> Builder<'p> {
         Some((generic, tested.column(generic.column.as_ref()?)?, on_fail))
     }
 
-    fn accept_rule(&mut self, test: usize, tested: &mut Built) {
+    fn accept_rule(&mut self, test: usize, tested: &mut BuiltResource) {
         tested.rules.push(test);
-        self.states.insert(test, State::Done);
+        self.states.insert(test, BuildState::Done);
         let reason = "they are rules with `@on_fail(fail)`: a run that breaks one writes nothing, while dbt tests the table after writing it";
         self.findings.add(
             Effect::Changed,
-            &super::report::Place::new(super::PROJECT_FILE, 1),
+            &super::report::ProjectLocation::new(super::PROJECT_FILE, 1),
             "tests of columns",
             reason,
         );
     }
 
     /// Adds the tests that concern only the rows of this resource.
-    pub(super) fn add_rules(&mut self, position: usize, built: &mut Built) {
+    pub(super) fn add_rules(&mut self, position: usize, built: &mut BuiltResource) {
         for test in self.tests.remove(&position).unwrap_or_default() {
             let Some((generic, column, on_fail)) = self.candidate(test, built) else {
                 continue;
@@ -279,7 +283,11 @@ impl<'p> Builder<'p> {
         self.built.insert(target, child);
     }
 
-    fn reference(&mut self, test: usize, child: &Built) -> Option<(usize, String, Reference)> {
+    fn reference(
+        &mut self,
+        test: usize,
+        child: &BuiltResource,
+    ) -> Option<(usize, String, Reference)> {
         let (generic, column, on_fail) = self.candidate(test, child)?;
         let tested = self.project.resources.get(generic.target)?;
         // Unit tests do not have rows for the other table.
@@ -301,7 +309,7 @@ impl<'p> Builder<'p> {
             && parent.valid_from.is_none();
         if !fits
             || has_unit_tests
-            || tested.kind == Kind::Source
+            || tested.kind == DbtResourceKind::Source
             || self.upstream(position).contains(&generic.target)
         {
             return None;

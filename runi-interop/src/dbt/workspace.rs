@@ -1,8 +1,8 @@
 //! Writes the files of the workspace, and leaves out what the compiler refuses. So the result always passes `runi check`.
 
-use super::build::{Builder, Built};
-use super::project::{Entry, ONE_ROW, Resource, text};
-use super::report::{Effect, Import, Item, Kind, Refusal};
+use super::build::{BuiltResource, ResourceBuilder};
+use super::project::{DbtResource, ONE_ROW, YamlEntry, text};
+use super::report::{DbtResourceKind, Effect, Import, ImportRejection, ImportedResource};
 use super::tables::CONNECTION;
 use super::{Dialect, FORMAT};
 use crate::ImportError;
@@ -16,30 +16,30 @@ use runi_model::sql::readable_name;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-type Files = BTreeMap<String, String>;
+type GeneratedFiles = BTreeMap<String, String>;
 
 /// The unit tests of each model, with the texts of their examples.
-type Examples<'p> = BTreeMap<usize, Vec<(&'p Entry, String)>>;
+type ExamplesByModel<'p> = BTreeMap<usize, Vec<(&'p YamlEntry, String)>>;
 
-fn contract_path(resource: &Resource) -> String {
+fn contract_path(resource: &DbtResource) -> String {
     format!("contracts/{}{}.contract", resource.folder, resource.id)
 }
 
-fn feature_path(resource: &Resource) -> String {
+fn feature_path(resource: &DbtResource) -> String {
     format!("features/{}{}.dsl", resource.folder, resource.id)
 }
 
-fn unit_name(unit: &Entry) -> String {
+fn unit_name(unit: &YamlEntry) -> String {
     text(&unit.node, "name").unwrap_or_default()
 }
 
-fn unit_subject(unit: &Entry) -> String {
-    format!("{} `{}`", Kind::UnitTest, unit_name(unit))
+fn unit_subject(unit: &YamlEntry) -> String {
+    format!("{} `{}`", DbtResourceKind::UnitTest, unit_name(unit))
 }
 
-pub(super) fn write(mut builder: Builder<'_>) -> Result<Import, ImportError> {
+pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportError> {
     let project = builder.project;
-    let mut examples = Examples::new();
+    let mut examples = ExamplesByModel::new();
     for unit in &project.unit_tests {
         match builder.example(unit) {
             Ok((model, example)) => examples.entry(model).or_default().push((unit, example)),
@@ -61,19 +61,19 @@ pub(super) fn write(mut builder: Builder<'_>) -> Result<Import, ImportError> {
     };
     let mut imported = Vec::new();
     for (position, resource, built) in builder.all() {
-        let path = if resource.kind == Kind::Source {
+        let path = if resource.kind == DbtResourceKind::Source {
             contract_path(resource)
         } else {
             feature_path(resource)
         };
         let units = examples.get(&position).into_iter().flatten();
-        imported.push(Item {
+        imported.push(ImportedResource {
             kind: resource.kind,
             name: resource.name.clone(),
             path: path.clone(),
         });
-        imported.extend(units.map(|(unit, _)| Item {
-            kind: Kind::UnitTest,
+        imported.extend(units.map(|(unit, _)| ImportedResource {
+            kind: DbtResourceKind::UnitTest,
             name: unit_name(unit),
             path: path.clone(),
         }));
@@ -81,8 +81,8 @@ pub(super) fn write(mut builder: Builder<'_>) -> Result<Import, ImportError> {
             .rules
             .iter()
             .filter_map(|test| project.resources.get(*test));
-        imported.extend(rules.map(|test| Item {
-            kind: Kind::Test,
+        imported.extend(rules.map(|test| ImportedResource {
+            kind: DbtResourceKind::Test,
             name: test.name.clone(),
             path: contract_path(resource),
         }));
@@ -108,21 +108,21 @@ pub(super) fn write(mut builder: Builder<'_>) -> Result<Import, ImportError> {
     })
 }
 
-impl Builder<'_> {
-    fn all(&self) -> impl Iterator<Item = (usize, &Resource, &Built)> {
+impl ResourceBuilder<'_> {
+    fn all(&self) -> impl Iterator<Item = (usize, &DbtResource, &BuiltResource)> {
         self.built.iter().filter_map(|(position, built)| {
             Some((*position, self.project.resources.get(*position)?, built))
         })
     }
 
     /// The files that the compiler reads, and the resources whose contracts cannot be written.
-    fn files(&self, examples: &Examples<'_>) -> (Files, BTreeMap<usize, String>) {
+    fn files(&self, examples: &ExamplesByModel<'_>) -> (GeneratedFiles, BTreeMap<usize, String>) {
         let (mut files, mut refused) = (
-            Files::from([(MANIFEST.to_owned(), self.manifest())]),
+            GeneratedFiles::from([(MANIFEST.to_owned(), self.manifest())]),
             BTreeMap::new(),
         );
         for (position, resource, built) in self.all() {
-            if resource.kind != Kind::Test {
+            if resource.kind != DbtResourceKind::Test {
                 match write::contract(&built.contract) {
                     Ok(text) => files.insert(contract_path(resource), text),
                     Err(error) => refused.insert(position, error.to_string()),
@@ -153,7 +153,7 @@ impl Builder<'_> {
     }
 
     /// The first error of each resource.
-    fn check(&self, files: &Files) -> Result<BTreeMap<usize, String>, ImportError> {
+    fn check(&self, files: &GeneratedFiles) -> Result<BTreeMap<usize, String>, ImportError> {
         let failed = |reason: String| {
             ImportError::unreadable(
                 FORMAT,
@@ -195,13 +195,15 @@ impl Builder<'_> {
     }
 
     /// Leaves out the examples of a resource. If it has none, leaves out the resource and all that need it.
-    fn leave_out(&mut self, position: usize, reason: &str, examples: &mut Examples<'_>) {
+    fn leave_out(&mut self, position: usize, reason: &str, examples: &mut ExamplesByModel<'_>) {
         let had_examples = examples.contains_key(&position);
         let mut open = vec![(position, reason.to_owned())];
         while let Some((position, reason)) = open.pop() {
             for (unit, _) in examples.remove(&position).unwrap_or_default() {
-                self.findings
-                    .refuse(&unit_subject(unit), &Refusal::new(&unit.place(), &reason));
+                self.findings.refuse(
+                    &unit_subject(unit),
+                    &ImportRejection::new(&unit.place(), &reason),
+                );
             }
             let Some(resource) = self
                 .project
@@ -214,8 +216,10 @@ impl Builder<'_> {
             let Some(built) = self.built.remove(&position) else {
                 continue;
             };
-            self.findings
-                .refuse(&resource.subject(), &Refusal::new(&resource.place, reason));
+            self.findings.refuse(
+                &resource.subject(),
+                &ImportRejection::new(&resource.place, reason),
+            );
             let reason = format!("it needs the {}, which is not imported", resource.subject());
             for test in built
                 .rules
@@ -223,7 +227,7 @@ impl Builder<'_> {
                 .filter_map(|test| self.project.resources.get(*test))
             {
                 self.findings
-                    .refuse(&test.subject(), &Refusal::new(&test.place, &reason));
+                    .refuse(&test.subject(), &ImportRejection::new(&test.place, &reason));
             }
             open.extend(
                 self.built
@@ -266,7 +270,7 @@ impl Builder<'_> {
         manifest
     }
 
-    fn feature(&self, resource: &Resource, built: &Built) -> String {
+    fn feature(&self, resource: &DbtResource, built: &BuiltResource) -> String {
         let (id, name) = (&resource.id, &built.contract.name);
         let mut lines = vec![format!(
             "# Imported from {}\nFeature: {id}\n\nScenario: {id}",
@@ -305,7 +309,7 @@ impl Builder<'_> {
             }
         }
         lines.append(&mut renames);
-        let step = if resource.kind == Kind::Test {
+        let step = if resource.kind == DbtResourceKind::Test {
             "Failures"
         } else {
             name
@@ -322,7 +326,7 @@ impl Builder<'_> {
                 "\n  @step(name={name}Version)\n    @do valid_from = {start}"
             ));
         }
-        if resource.kind == Kind::Test {
+        if resource.kind == DbtResourceKind::Test {
             let check = if built.warns {
                 "    @then \"the test finds no rows\": false\n    @on_fail(warn)\n".to_owned()
             } else {

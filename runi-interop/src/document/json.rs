@@ -1,11 +1,11 @@
 //! A parser for JSON (RFC 8259) that keeps line numbers.
 
-use super::{Entries, MAX_DEPTH, MAX_NODES, Node, NodeKind};
+use super::{DocumentNode, DocumentValue, MAX_DEPTH, MAX_NODES, ObjectEntries};
 use crate::error::ImportError;
 use std::collections::HashSet;
 
-pub(super) fn read(format: &'static str, text: &str) -> Result<Node, ImportError> {
-    let mut parser = Parser {
+pub(super) fn read(format: &'static str, text: &str) -> Result<DocumentNode, ImportError> {
+    let mut parser = JsonParser {
         format,
         text: text.strip_prefix('\u{feff}').unwrap_or(text),
         pos: 0,
@@ -23,7 +23,7 @@ pub(super) fn read(format: &'static str, text: &str) -> Result<Node, ImportError
     Ok(node)
 }
 
-struct Parser<'t> {
+struct JsonParser<'t> {
     format: &'static str,
     text: &'t str,
     pos: usize,
@@ -31,7 +31,7 @@ struct Parser<'t> {
     nodes: usize,
 }
 
-impl<'t> Parser<'t> {
+impl<'t> JsonParser<'t> {
     fn invalid(&self, message: impl Into<String>) -> ImportError {
         ImportError::unreadable(self.format, message, Some(self.line))
     }
@@ -68,7 +68,7 @@ impl<'t> Parser<'t> {
         Ok(())
     }
 
-    fn value(&mut self, depth: usize) -> Result<Node, ImportError> {
+    fn value(&mut self, depth: usize) -> Result<DocumentNode, ImportError> {
         self.nodes += 1;
         if depth >= MAX_DEPTH {
             return Err(ImportError::too_large(
@@ -93,18 +93,18 @@ impl<'t> Parser<'t> {
         let kind = match self.peek() {
             Some(b'{') => self.object(depth)?,
             Some(b'[') => self.array(depth)?,
-            Some(b'"') => NodeKind::Text(self.string()?),
+            Some(b'"') => DocumentValue::Text(self.string()?),
             Some(b'-' | b'0'..=b'9') => self.number()?,
             _ => self.word()?,
         };
-        Ok(Node { line, kind })
+        Ok(DocumentNode { line, kind })
     }
 
-    fn word(&mut self) -> Result<NodeKind, ImportError> {
+    fn word(&mut self) -> Result<DocumentValue, ImportError> {
         for (word, kind) in [
-            ("null", NodeKind::Null),
-            ("true", NodeKind::Bool(true)),
-            ("false", NodeKind::Bool(false)),
+            ("null", DocumentValue::Null),
+            ("true", DocumentValue::Bool(true)),
+            ("false", DocumentValue::Bool(false)),
         ] {
             if self.unread().starts_with(word) {
                 self.pos += word.len();
@@ -114,14 +114,14 @@ impl<'t> Parser<'t> {
         Err(self.invalid(format!("expected a value, found {}", self.found())))
     }
 
-    fn object(&mut self, depth: usize) -> Result<NodeKind, ImportError> {
+    fn object(&mut self, depth: usize) -> Result<DocumentValue, ImportError> {
         self.pos += 1;
         let mut items = Vec::new();
         let mut seen = HashSet::new();
         self.blanks();
         if self.peek() == Some(b'}') {
             self.pos += 1;
-            return Ok(NodeKind::Map(Entries::default()));
+            return Ok(DocumentValue::Map(ObjectEntries::default()));
         }
         loop {
             self.blanks();
@@ -141,26 +141,26 @@ impl<'t> Parser<'t> {
             self.blanks();
             if self.peek() == Some(b'}') {
                 self.pos += 1;
-                return Ok(NodeKind::Map(Entries::new(items)));
+                return Ok(DocumentValue::Map(ObjectEntries::new(items)));
             }
             self.expect(b',', "`,` or `}`")?;
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<NodeKind, ImportError> {
+    fn array(&mut self, depth: usize) -> Result<DocumentValue, ImportError> {
         self.pos += 1;
         let mut items = Vec::new();
         self.blanks();
         if self.peek() == Some(b']') {
             self.pos += 1;
-            return Ok(NodeKind::List(items));
+            return Ok(DocumentValue::List(items));
         }
         loop {
             items.push(self.value(depth + 1)?);
             self.blanks();
             if self.peek() == Some(b']') {
                 self.pos += 1;
-                return Ok(NodeKind::List(items));
+                return Ok(DocumentValue::List(items));
             }
             self.expect(b',', "`,` or `]`")?;
         }
@@ -188,7 +188,7 @@ impl<'t> Parser<'t> {
             .map_err(|_| self.invalid("invalid escape or control character in a string"))
     }
 
-    fn number(&mut self) -> Result<NodeKind, ImportError> {
+    fn number(&mut self) -> Result<DocumentValue, ImportError> {
         let len = self
             .unread()
             .bytes()
@@ -200,6 +200,6 @@ impl<'t> Parser<'t> {
             return Err(self.invalid(format!("`{text}` is not a valid JSON number")));
         }
         self.pos += len;
-        Ok(NodeKind::Number(text.to_owned()))
+        Ok(DocumentValue::Number(text.to_owned()))
     }
 }

@@ -7,7 +7,7 @@ mod json;
 mod read;
 mod yaml;
 
-pub(crate) use read::{DocumentReader, Object};
+pub(crate) use read::{DocumentReader, TrackedObject};
 
 use crate::error::ImportError;
 use serde_json::{Map, Value};
@@ -26,38 +26,38 @@ const INDEXED: usize = 16;
 
 /// A value, and the line on which it begins, from 1. The line is 0 if the value was not parsed from text.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Node {
+pub(crate) struct DocumentNode {
     pub(crate) line: u32,
-    pub(crate) kind: NodeKind,
+    pub(crate) kind: DocumentValue,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum NodeKind {
+pub(crate) enum DocumentValue {
     Null,
     Bool(bool),
     /// The number as written, so that `1.10` stays `1.10`.
     Number(String),
     Text(String),
-    List(Vec<Node>),
-    Map(Entries),
+    List(Vec<DocumentNode>),
+    Map(ObjectEntries),
 }
 
 /// The entries of an object, in the order of the text.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Entries {
-    items: Vec<(String, Node)>,
+pub(crate) struct ObjectEntries {
+    items: Vec<(String, DocumentNode)>,
     /// Empty for small objects, where a linear search is fast enough.
     index: HashMap<String, usize>,
 }
 
-impl Entries {
-    pub(crate) fn new(items: Vec<(String, Node)>) -> Self {
+impl ObjectEntries {
+    pub(crate) fn new(items: Vec<(String, DocumentNode)>) -> Self {
         let indexed = items.iter().enumerate().filter(|_| items.len() >= INDEXED);
         let index = indexed.map(|(i, (key, _))| (key.clone(), i)).collect();
         Self { items, index }
     }
 
-    pub(crate) fn get(&self, key: &str) -> Option<&Node> {
+    pub(crate) fn get(&self, key: &str) -> Option<&DocumentNode> {
         if self.items.len() >= INDEXED {
             return self
                 .index
@@ -71,7 +71,7 @@ impl Entries {
             .map(|(_, node)| node)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Node)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &DocumentNode)> {
         self.items.iter().map(|(key, node)| (key.as_str(), node))
     }
 
@@ -84,7 +84,7 @@ impl Entries {
     }
 }
 
-impl Node {
+impl DocumentNode {
     /// Parses YAML. `format` is the name of the format in error messages, such as `ODCS`.
     pub(crate) fn yaml(format: &'static str, text: &str) -> Result<Self, ImportError> {
         check_size(format, text)?;
@@ -98,29 +98,29 @@ impl Node {
 
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.kind {
-            NodeKind::Text(text) => Some(text),
+            DocumentValue::Text(text) => Some(text),
             _ => None,
         }
     }
 
     /// The value as a non-negative integer. JSON Schema counts `5.0` as one.
     pub(crate) fn count(&self) -> Option<u64> {
-        let NodeKind::Number(text) = &self.kind else {
+        let DocumentValue::Number(text) = &self.kind else {
             return None;
         };
         text.strip_suffix(".0").unwrap_or(text).parse().ok()
     }
 
-    pub(crate) fn entries(&self) -> Option<&Entries> {
+    pub(crate) fn entries(&self) -> Option<&ObjectEntries> {
         match &self.kind {
-            NodeKind::Map(entries) => Some(entries),
+            DocumentValue::Map(entries) => Some(entries),
             _ => None,
         }
     }
 
     pub(crate) fn list(&self) -> Option<&[Self]> {
         match &self.kind {
-            NodeKind::List(items) => Some(items),
+            DocumentValue::List(items) => Some(items),
             _ => None,
         }
     }
@@ -130,41 +130,41 @@ impl Node {
     }
 
     pub(crate) fn is_null(&self) -> bool {
-        self.kind == NodeKind::Null
+        self.kind == DocumentValue::Null
     }
 
     /// The type of the value, for messages.
     pub(crate) fn describe(&self) -> &'static str {
         match &self.kind {
-            NodeKind::Null => "null",
-            NodeKind::Bool(_) => "a boolean",
-            NodeKind::Number(_) => "a number",
-            NodeKind::Text(_) => "a string",
-            NodeKind::List(_) => "a list",
-            NodeKind::Map(_) => "an object",
+            DocumentValue::Null => "null",
+            DocumentValue::Bool(_) => "a boolean",
+            DocumentValue::Number(_) => "a number",
+            DocumentValue::Text(_) => "a string",
+            DocumentValue::List(_) => "a list",
+            DocumentValue::Map(_) => "an object",
         }
     }
 
     /// A scalar as text; `None` for null, lists and objects.
     pub(crate) fn scalar(&self) -> Option<String> {
         match &self.kind {
-            NodeKind::Bool(value) => Some(value.to_string()),
-            NodeKind::Number(text) | NodeKind::Text(text) => Some(text.clone()),
-            NodeKind::Null | NodeKind::List(_) | NodeKind::Map(_) => None,
+            DocumentValue::Bool(value) => Some(value.to_string()),
+            DocumentValue::Number(text) | DocumentValue::Text(text) => Some(text.clone()),
+            DocumentValue::Null | DocumentValue::List(_) | DocumentValue::Map(_) => None,
         }
     }
 
     /// Converts to JSON, without line numbers.
     pub(crate) fn to_value(&self) -> Value {
         match &self.kind {
-            NodeKind::Null => Value::Null,
-            NodeKind::Bool(value) => Value::Bool(*value),
-            NodeKind::Number(text) => {
+            DocumentValue::Null => Value::Null,
+            DocumentValue::Bool(value) => Value::Bool(*value),
+            DocumentValue::Number(text) => {
                 serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.clone()))
             }
-            NodeKind::Text(text) => Value::String(text.clone()),
-            NodeKind::List(items) => Value::Array(items.iter().map(Self::to_value).collect()),
-            NodeKind::Map(entries) => Value::Object(
+            DocumentValue::Text(text) => Value::String(text.clone()),
+            DocumentValue::List(items) => Value::Array(items.iter().map(Self::to_value).collect()),
+            DocumentValue::Map(entries) => Value::Object(
                 entries
                     .iter()
                     .map(|(key, node)| (key.to_owned(), node.to_value()))
@@ -174,15 +174,15 @@ impl Node {
     }
 }
 
-impl From<&Value> for Node {
+impl From<&Value> for DocumentNode {
     fn from(value: &Value) -> Self {
         let kind = match value {
-            Value::Null => NodeKind::Null,
-            Value::Bool(value) => NodeKind::Bool(*value),
-            Value::Number(number) => NodeKind::Number(number.to_string()),
-            Value::String(text) => NodeKind::Text(text.clone()),
-            Value::Array(items) => NodeKind::List(items.iter().map(Self::from).collect()),
-            Value::Object(map) => NodeKind::Map(Entries::new(
+            Value::Null => DocumentValue::Null,
+            Value::Bool(value) => DocumentValue::Bool(*value),
+            Value::Number(number) => DocumentValue::Number(number.to_string()),
+            Value::String(text) => DocumentValue::Text(text.clone()),
+            Value::Array(items) => DocumentValue::List(items.iter().map(Self::from).collect()),
+            Value::Object(map) => DocumentValue::Map(ObjectEntries::new(
                 map.iter()
                     .map(|(key, value)| (key.clone(), Self::from(value)))
                     .collect(),
@@ -230,41 +230,41 @@ mod tests {
         #[test]
         fn json_is_parsed_like_serde(value in value(), pretty in any::<bool>()) {
             let text = if pretty { serde_json::to_string_pretty(&value) } else { serde_json::to_string(&value) }.unwrap();
-            prop_assert_eq!(Node::json("JSON", &text).unwrap().to_value(), value);
+            prop_assert_eq!(DocumentNode::json("JSON", &text).unwrap().to_value(), value);
         }
 
         #[test]
         fn invalid_json_is_rejected(text in r#"[\[\]{}",:0-9eE+\-. tfn\\u]{0,12}"#) {
-            prop_assert_eq!(Node::json("JSON", &text).is_ok(), serde_json::from_str::<Value>(&text).is_ok(), "{}", text);
+            prop_assert_eq!(DocumentNode::json("JSON", &text).is_ok(), serde_json::from_str::<Value>(&text).is_ok(), "{}", text);
         }
 
         #[test]
         fn yaml_survives_a_round_trip(value in value()) {
             let text = serde_saphyr::to_string(&value).unwrap();
-            let read = Node::yaml("YAML", &text).map(|node| node.to_value());
+            let read = DocumentNode::yaml("YAML", &text).map(|node| node.to_value());
             prop_assert_eq!(read.ok(), Some(value), "{}", text);
         }
 
         #[test]
         fn random_text_never_panics(text in any::<String>()) {
-            let _ = Node::yaml("YAML", &text);
-            let _ = Node::json("JSON", &text);
+            let _ = DocumentNode::yaml("YAML", &text);
+            let _ = DocumentNode::json("JSON", &text);
         }
     }
 
     #[test]
     fn nodes_have_lines_and_numbers_keep_their_digits() {
-        let yaml = Node::yaml("YAML", "a: 1.10\nb:\n  - x\n  - {c: 007}\n").unwrap();
+        let yaml = DocumentNode::yaml("YAML", "a: 1.10\nb:\n  - x\n  - {c: 007}\n").unwrap();
         assert_eq!(
             yaml.get("a").unwrap().kind,
-            NodeKind::Number("1.10".to_owned())
+            DocumentValue::Number("1.10".to_owned())
         );
         let items = yaml.get("b").unwrap().list().unwrap();
         assert_eq!((items[0].line, items[1].line), (3, 4));
-        let json = Node::json("JSON", "{\n \"a\": 1.10,\n\t\"b\": [\n\"x\"]}").unwrap();
+        let json = DocumentNode::json("JSON", "{\n \"a\": 1.10,\n\t\"b\": [\n\"x\"]}").unwrap();
         assert_eq!(
             json.get("a").unwrap().kind,
-            NodeKind::Number("1.10".to_owned())
+            DocumentValue::Number("1.10".to_owned())
         );
         assert_eq!(json.get("b").unwrap().list().unwrap()[0].line, 4);
     }
@@ -291,7 +291,7 @@ mod tests {
             deep.as_str(),
             deep_yaml.as_str(),
         ] {
-            let error = Node::yaml("YAML", text).unwrap_err();
+            let error = DocumentNode::yaml("YAML", text).unwrap_err();
             assert!(matches!(error.code(), "E1001" | "E1002"), "{error}");
         }
         for text in [
@@ -306,12 +306,15 @@ mod tests {
             "nul",
             "[1] 2",
         ] {
-            let error = Node::json("JSON", text).unwrap_err();
+            let error = DocumentNode::json("JSON", text).unwrap_err();
             assert!(matches!(error.code(), "E1001" | "E1002"), "{error}");
         }
         let many = format!("[{}1]", "1,".repeat(MAX_NODES));
         for text in [" ".repeat(MAX_BYTES + 1), many] {
-            assert_eq!(Node::json("JSON", &text).unwrap_err().code(), "E1002");
+            assert_eq!(
+                DocumentNode::json("JSON", &text).unwrap_err().code(),
+                "E1002"
+            );
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a document key by key: values of the wrong type are errors, keys that no reader asked for are losses.
 
-use super::{Entries, Node, NodeKind};
+use super::{DocumentNode, DocumentValue, ObjectEntries};
 use crate::error::ImportError;
 use crate::loss::{Imported, Loss};
 use runi_model::contract::Contract;
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 /// An invalid value. Problems are sorted by line first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Problem {
+struct DocumentProblem {
     line: Option<u32>,
     message: String,
 }
@@ -21,13 +21,13 @@ const SHOWN: usize = 100;
 /// Collects the problems and losses of a document.
 #[derive(Default)]
 pub(crate) struct DocumentReader {
-    problems: Vec<Problem>,
+    problems: Vec<DocumentProblem>,
     pub(crate) losses: Vec<Loss>,
 }
 
 impl DocumentReader {
     /// Reports a value of the wrong type. `wanted` describes the right one.
-    pub(crate) fn wrong_type(&mut self, at: &str, node: &Node, wanted: &str) {
+    pub(crate) fn wrong_type(&mut self, at: &str, node: &DocumentNode, wanted: &str) {
         let at = if at.is_empty() {
             "the document".to_owned()
         } else {
@@ -40,7 +40,7 @@ impl DocumentReader {
     }
 
     /// Reports a value that has the right type but is invalid.
-    pub(crate) fn invalid(&mut self, at: &str, node: &Node, reason: &str) {
+    pub(crate) fn invalid(&mut self, at: &str, node: &DocumentNode, reason: &str) {
         let reason = reason
             .lines()
             .next()
@@ -49,8 +49,8 @@ impl DocumentReader {
         self.problem(node, format!("`{at}`: {reason}"));
     }
 
-    fn problem(&mut self, node: &Node, message: String) {
-        self.problems.push(Problem {
+    fn problem(&mut self, node: &DocumentNode, message: String) {
+        self.problems.push(DocumentProblem {
             line: line(node),
             message,
         });
@@ -72,7 +72,7 @@ impl DocumentReader {
             });
         }
         self.problems.sort();
-        let diagnostic = |problem: Problem| {
+        let diagnostic = |problem: DocumentProblem| {
             foreign_part(
                 problem
                     .line
@@ -90,7 +90,7 @@ impl DocumentReader {
     }
 
     /// Reports that the contract does not contain `node`.
-    pub(crate) fn add_loss(&mut self, at: &str, node: &Node, message: impl Into<String>) {
+    pub(crate) fn add_loss(&mut self, at: &str, node: &DocumentNode, message: impl Into<String>) {
         self.losses.push(Loss {
             at: at.to_owned(),
             message: message.into(),
@@ -99,9 +99,13 @@ impl DocumentReader {
     }
 
     /// Returns `node` as an object, and reports anything else.
-    pub(crate) fn object<'n>(&mut self, at: &str, node: &'n Node) -> Option<Object<'n>> {
+    pub(crate) fn object<'n>(
+        &mut self,
+        at: &str,
+        node: &'n DocumentNode,
+    ) -> Option<TrackedObject<'n>> {
         match &node.kind {
-            NodeKind::Map(entries) => Some(Object {
+            DocumentValue::Map(entries) => Some(TrackedObject {
                 at: at.to_owned(),
                 node,
                 entries,
@@ -116,7 +120,7 @@ impl DocumentReader {
 }
 
 /// The line of a value; `None` if it was not parsed from text.
-fn line(node: &Node) -> Option<u32> {
+fn line(node: &DocumentNode) -> Option<u32> {
     (node.line > 0).then_some(node.line)
 }
 
@@ -138,14 +142,14 @@ fn place(name: &str, text: &str, line: u32) -> Place {
 }
 
 /// An object that remembers which keys were read.
-pub(crate) struct Object<'n> {
+pub(crate) struct TrackedObject<'n> {
     pub(crate) at: String,
-    pub(crate) node: &'n Node,
-    entries: &'n Entries,
+    pub(crate) node: &'n DocumentNode,
+    entries: &'n ObjectEntries,
     read_keys: BTreeSet<&'static str>,
 }
 
-impl<'n> Object<'n> {
+impl<'n> TrackedObject<'n> {
     /// The path of a key of this object.
     pub(crate) fn path(&self, key: &str) -> String {
         if self.at.is_empty() {
@@ -156,7 +160,7 @@ impl<'n> Object<'n> {
     }
 
     /// The value of a key. Null counts as missing.
-    pub(crate) fn node(&mut self, key: &'static str) -> Option<&'n Node> {
+    pub(crate) fn node(&mut self, key: &'static str) -> Option<&'n DocumentNode> {
         self.read_keys.insert(key);
         self.entries.get(key).filter(|node| !node.is_null())
     }
@@ -167,7 +171,7 @@ impl<'n> Object<'n> {
         reader: &mut DocumentReader,
         key: &'static str,
         wanted: &str,
-        convert: impl Fn(&'n Node) -> Option<T>,
+        convert: impl Fn(&'n DocumentNode) -> Option<T>,
     ) -> Option<T> {
         let node = self.node(key)?;
         let value = convert(node);
@@ -183,12 +187,12 @@ impl<'n> Object<'n> {
         reader: &mut DocumentReader,
         key: &'static str,
     ) -> Option<String> {
-        self.typed(reader, key, "a string", Node::scalar)
+        self.typed(reader, key, "a string", DocumentNode::scalar)
     }
 
     pub(crate) fn flag(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<bool> {
         self.typed(reader, key, "`true` or `false`", |node| {
-            if let NodeKind::Bool(value) = node.kind {
+            if let DocumentValue::Bool(value) = node.kind {
                 Some(value)
             } else {
                 None
@@ -212,15 +216,15 @@ impl<'n> Object<'n> {
                 "a number"
             },
             |node| match &node.kind {
-                NodeKind::Number(text) => Some(text.clone()),
-                NodeKind::Text(text) if dates => Some(text.clone()),
+                DocumentValue::Number(text) => Some(text.clone()),
+                DocumentValue::Text(text) if dates => Some(text.clone()),
                 _ => None,
             },
         )
     }
 
     pub(crate) fn count(&mut self, reader: &mut DocumentReader, key: &'static str) -> Option<u64> {
-        self.typed(reader, key, "a non-negative integer", Node::count)
+        self.typed(reader, key, "a non-negative integer", DocumentNode::count)
     }
 
     /// The items of a list, each with its path.
@@ -228,8 +232,8 @@ impl<'n> Object<'n> {
         &mut self,
         reader: &mut DocumentReader,
         key: &'static str,
-    ) -> Vec<(String, &'n Node)> {
-        let Some(items) = self.typed(reader, key, "a list", Node::list) else {
+    ) -> Vec<(String, &'n DocumentNode)> {
+        let Some(items) = self.typed(reader, key, "a list", DocumentNode::list) else {
             return Vec::new();
         };
         let path = self.path(key);
@@ -244,7 +248,7 @@ impl<'n> Object<'n> {
         &mut self,
         reader: &mut DocumentReader,
         key: &'static str,
-    ) -> Option<Object<'n>> {
+    ) -> Option<TrackedObject<'n>> {
         let node = self.node(key)?;
         reader.object(&self.path(key), node)
     }
@@ -253,7 +257,7 @@ impl<'n> Object<'n> {
         &mut self,
         reader: &mut DocumentReader,
         key: &'static str,
-    ) -> Vec<Object<'n>> {
+    ) -> Vec<TrackedObject<'n>> {
         self.list(reader, key)
             .into_iter()
             .filter_map(|(at, node)| reader.object(&at, node))
@@ -266,11 +270,11 @@ impl<'n> Object<'n> {
     }
 
     /// The keys that were not read, with their values. Empty values are left out.
-    pub(crate) fn unread(&self) -> Vec<(&'n str, &'n Node)> {
-        let empty = |node: &Node| match &node.kind {
-            NodeKind::Null => true,
-            NodeKind::List(items) => items.is_empty(),
-            NodeKind::Map(entries) => entries.is_empty(),
+    pub(crate) fn unread(&self) -> Vec<(&'n str, &'n DocumentNode)> {
+        let empty = |node: &DocumentNode| match &node.kind {
+            DocumentValue::Null => true,
+            DocumentValue::List(items) => items.is_empty(),
+            DocumentValue::Map(entries) => entries.is_empty(),
             _ => false,
         };
         self.entries

@@ -1,7 +1,7 @@
 //! Parses YAML with line numbers. The budgets of `serde-saphyr` limit aliases and nesting, so that no document can exhaust the memory or
 //! the stack.
 
-use super::{Entries, MAX_DEPTH, Node, NodeKind};
+use super::{DocumentNode, DocumentValue, MAX_DEPTH, ObjectEntries};
 use crate::error::ImportError;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
@@ -10,7 +10,7 @@ use std::fmt;
 /// The stack of the parser's thread, in bytes. The parser needs much of it for each level of nesting.
 const STACK: usize = 64 * 1024 * 1024;
 
-pub(super) fn read(format: &'static str, text: &str) -> Result<Node, ImportError> {
+pub(super) fn read(format: &'static str, text: &str) -> Result<DocumentNode, ImportError> {
     std::thread::scope(|scope| {
         let reader = std::thread::Builder::new()
             .stack_size(STACK)
@@ -32,7 +32,7 @@ pub(super) fn read(format: &'static str, text: &str) -> Result<Node, ImportError
     })
 }
 
-fn parse(format: &'static str, text: &str) -> Result<Node, ImportError> {
+fn parse(format: &'static str, text: &str) -> Result<DocumentNode, ImportError> {
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
             max_depth: MAX_DEPTH,
@@ -45,7 +45,7 @@ fn parse(format: &'static str, text: &str) -> Result<Node, ImportError> {
         strict_booleans: true,
         with_snippet: false,
     };
-    serde_saphyr::from_str_with_options::<Spanned<Raw>>(text, options)
+    serde_saphyr::from_str_with_options::<Spanned<RawYaml>>(text, options)
         .map(|root| node(root, text))
         .map_err(|error| {
             let line = error
@@ -66,31 +66,31 @@ fn parse(format: &'static str, text: &str) -> Result<Node, ImportError> {
 }
 
 /// A value as the parser returns it.
-enum Raw {
-    Scalar(NodeKind),
-    List(Vec<Spanned<Raw>>),
-    Map(Vec<(String, Spanned<Raw>)>),
+enum RawYaml {
+    Scalar(DocumentValue),
+    List(Vec<Spanned<RawYaml>>),
+    Map(Vec<(String, Spanned<RawYaml>)>),
 }
 
-fn node(raw: Spanned<Raw>, text: &str) -> Node {
+fn node(raw: Spanned<RawYaml>, text: &str) -> DocumentNode {
     let line = u32::try_from(raw.referenced.line()).unwrap_or(0);
     let span = raw.defined.span();
     let kind = match raw.value {
-        Raw::Scalar(NodeKind::Number(number)) => {
-            NodeKind::Number(written(span, text).unwrap_or(number))
+        RawYaml::Scalar(DocumentValue::Number(number)) => {
+            DocumentValue::Number(written(span, text).unwrap_or(number))
         }
-        Raw::Scalar(kind) => kind,
-        Raw::List(items) => {
-            NodeKind::List(items.into_iter().map(|item| node(item, text)).collect())
+        RawYaml::Scalar(kind) => kind,
+        RawYaml::List(items) => {
+            DocumentValue::List(items.into_iter().map(|item| node(item, text)).collect())
         }
-        Raw::Map(items) => NodeKind::Map(Entries::new(
+        RawYaml::Map(items) => DocumentValue::Map(ObjectEntries::new(
             items
                 .into_iter()
                 .map(|(key, value)| (key, node(value, text)))
                 .collect(),
         )),
     };
-    Node { line, kind }
+    DocumentNode { line, kind }
 }
 
 /// The digits of a number as written in the text; `None` if they are not a valid JSON number.
@@ -105,7 +105,7 @@ fn written(span: serde_saphyr::Span, text: &str) -> Option<String> {
         .then(|| digits.to_owned())
 }
 
-impl<'de> Deserialize<'de> for Raw {
+impl<'de> Deserialize<'de> for RawYaml {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(RawVisitor)
     }
@@ -114,74 +114,74 @@ impl<'de> Deserialize<'de> for Raw {
 struct RawVisitor;
 
 impl<'de> Visitor<'de> for RawVisitor {
-    type Value = Raw;
+    type Value = RawYaml;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a value")
     }
 
-    fn visit_unit<E>(self) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Null))
+    fn visit_unit<E>(self) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Null))
     }
 
-    fn visit_none<E>(self) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Null))
+    fn visit_none<E>(self) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Null))
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Raw, D::Error> {
-        Raw::deserialize(deserializer)
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<RawYaml, D::Error> {
+        RawYaml::deserialize(deserializer)
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Bool(value)))
+    fn visit_bool<E>(self, value: bool) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Bool(value)))
     }
 
-    fn visit_i64<E>(self, value: i64) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Number(value.to_string())))
+    fn visit_i64<E>(self, value: i64) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Number(value.to_string())))
     }
 
-    fn visit_u64<E>(self, value: u64) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Number(value.to_string())))
+    fn visit_u64<E>(self, value: u64) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Number(value.to_string())))
     }
 
-    fn visit_i128<E>(self, value: i128) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Number(value.to_string())))
+    fn visit_i128<E>(self, value: i128) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Number(value.to_string())))
     }
 
-    fn visit_u128<E>(self, value: u128) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Number(value.to_string())))
+    fn visit_u128<E>(self, value: u128) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Number(value.to_string())))
     }
 
-    fn visit_f64<E>(self, value: f64) -> Result<Raw, E> {
-        Ok(Raw::Scalar(
+    fn visit_f64<E>(self, value: f64) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(
             serde_json::Number::from_f64(value).map_or_else(
-                || NodeKind::Text(value.to_string()),
-                |n| NodeKind::Number(n.to_string()),
+                || DocumentValue::Text(value.to_string()),
+                |n| DocumentValue::Number(n.to_string()),
             ),
         ))
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Text(value.to_owned())))
+    fn visit_str<E>(self, value: &str) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Text(value.to_owned())))
     }
 
-    fn visit_string<E>(self, value: String) -> Result<Raw, E> {
-        Ok(Raw::Scalar(NodeKind::Text(value)))
+    fn visit_string<E>(self, value: String) -> Result<RawYaml, E> {
+        Ok(RawYaml::Scalar(DocumentValue::Text(value)))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Raw, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<RawYaml, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = seq.next_element()? {
             items.push(item);
         }
-        Ok(Raw::List(items))
+        Ok(RawYaml::List(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Raw, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<RawYaml, A::Error> {
         let mut items = Vec::new();
         while let Some(entry) = map.next_entry()? {
             items.push(entry);
         }
-        Ok(Raw::Map(items))
+        Ok(RawYaml::Map(items))
     }
 }

@@ -5,7 +5,7 @@
 
 use super::ExportedText;
 use crate::import::arrow::{TEXT_PARTS, field_without_metadata};
-use crate::parts::{self, Parts};
+use crate::parts::{self, ContractParts};
 use arrow::datatypes::{
     DataType as ArrowType, Field as ArrowField, IntervalUnit, Schema, TimeUnit,
 };
@@ -32,7 +32,7 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
 /// The Arrow schema of a contract. The metadata holds what Arrow's types cannot express.
 #[must_use]
 pub fn schema(contract: &Contract) -> Schema {
-    let metadata = |parts: Parts| -> HashMap<String, String> {
+    let metadata = |parts: ContractParts| -> HashMap<String, String> {
         parts
             .into_iter()
             .map(|(key, value)| (format!("runi:{key}"), metadata_text(&key, &value)))

@@ -5,7 +5,7 @@
 
 use super::ExportedText;
 use crate::import::json_schema::{PREFIX, import_exported};
-use crate::parts::{self, Parts};
+use crate::parts::{self, ContractParts};
 use crate::{Loss, pattern};
 use runi_model::contract::{Contract, Field, OnFail, ValueRange};
 use runi_model::types::DataType;
@@ -84,13 +84,21 @@ fn document(contract: &Contract) -> Value {
     let extensions = parts::missing_contract_parts(&reimported, contract);
     document_with(
         contract,
-        &contract.fields.iter().map(missing).collect::<Vec<Parts>>(),
+        &contract
+            .fields
+            .iter()
+            .map(missing)
+            .collect::<Vec<ContractParts>>(),
         extensions,
     )
 }
 
 /// Builds the document with these keywords `x-runi-…` of the fields and the contract.
-fn document_with(contract: &Contract, extensions_of_fields: &[Parts], extensions: Parts) -> Value {
+fn document_with(
+    contract: &Contract,
+    extensions_of_fields: &[ContractParts],
+    extensions: ContractParts,
+) -> Value {
     let mut schema = json!({"$schema": DRAFT, "title": contract.name});
     if !contract.doc.is_empty() {
         schema["description"] = json!(contract.doc);
@@ -139,7 +147,11 @@ fn document_with(contract: &Contract, extensions_of_fields: &[Parts], extensions
     schema
 }
 
-fn property(field: &Field, is_required: bool, extensions: Option<&Parts>) -> Map<String, Value> {
+fn property(
+    field: &Field,
+    is_required: bool,
+    extensions: Option<&ContractParts>,
+) -> Map<String, Value> {
     let mut schema = data_type(&field.ty, !is_required);
     if !field.description.is_empty() {
         schema.insert("description".to_owned(), json!(field.description));
@@ -321,7 +333,7 @@ fn default_json(sql: &str, ty: &DataType) -> Option<Value> {
 }
 
 /// The keywords `x-runi-…` for parts that JSON Schema cannot express.
-fn keywords(parts: Parts) -> impl Iterator<Item = (String, Value)> {
+fn keywords(parts: ContractParts) -> impl Iterator<Item = (String, Value)> {
     parts
         .into_iter()
         .map(|(part, value)| (format!("{PREFIX}{}", part.replace('_', "-")), value))

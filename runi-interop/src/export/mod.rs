@@ -9,7 +9,7 @@ mod protobuf;
 mod sql;
 
 use crate::names::{UniqueNames, snake_case};
-use crate::sql::Dialect;
+use crate::sql::DdlDialect;
 use crate::{ExportError, Loss};
 use runi_model::contract::Contract;
 use serde::Serialize;
@@ -71,7 +71,7 @@ pub struct ExportedFile {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Exported {
+pub struct ExportedContracts {
     /// In the order of the contracts.
     pub files: Vec<ExportedFile>,
     /// What the format could not express.
@@ -86,7 +86,7 @@ pub fn export(
     format: Format,
     contracts: &[Contract],
     options: &Options,
-) -> Result<Exported, ExportError> {
+) -> Result<ExportedContracts, ExportError> {
     match format {
         Format::Odcs => file_per_contract(contracts, "odcs.yaml", odcs::export),
         Format::JsonSchema => file_per_contract(contracts, "schema.json", |contract| {
@@ -102,7 +102,7 @@ pub fn export(
         Format::Protobuf => Ok(single_file("contracts.proto", protobuf::export(contracts))),
         Format::Sql => {
             let dialect =
-                Dialect::parse(options.dialect.as_deref()).map_err(|message| ExportError {
+                DdlDialect::parse(options.dialect.as_deref()).map_err(|message| ExportError {
                     format: format.name(),
                     message,
                 })?;
@@ -130,8 +130,8 @@ impl ExportedText {
 }
 
 /// Returns one file for all contracts.
-fn single_file(name: &str, exported: ExportedText) -> Exported {
-    Exported {
+fn single_file(name: &str, exported: ExportedText) -> ExportedContracts {
+    ExportedContracts {
         files: vec![ExportedFile {
             name: name.to_owned(),
             text: exported.text,
@@ -145,9 +145,9 @@ fn file_per_contract(
     contracts: &[Contract],
     extension: &str,
     write: impl Fn(&Contract) -> Result<ExportedText, ExportError>,
-) -> Result<Exported, ExportError> {
+) -> Result<ExportedContracts, ExportError> {
     let mut names = UniqueNames::default();
-    let mut exported = Exported::default();
+    let mut exported = ExportedContracts::default();
     for contract in contracts {
         let written = write(contract)?;
         let name = format!("{}.{extension}", names.unique(snake_case(&contract.name)));

@@ -8,7 +8,7 @@ use super::ExportedText;
 use super::json_schema::text_keywords;
 use crate::ExportError;
 use crate::import::odcs::{NUMBER_FORMATS, PREFIX, import_exported, logical};
-use crate::parts::{self, Parts};
+use crate::parts::{self, ContractParts};
 use crate::text;
 use runi_model::contract::{Contract, Field, Freshness, OnFail, Reference, Rule, ValueRange};
 use runi_model::scalar::Duration;
@@ -43,13 +43,21 @@ fn document(contract: &Contract) -> Value {
     }
     document_with(
         contract,
-        &contract.fields.iter().map(missing).collect::<Vec<Parts>>(),
+        &contract
+            .fields
+            .iter()
+            .map(missing)
+            .collect::<Vec<ContractParts>>(),
         custom,
     )
 }
 
 /// Builds the document with these custom properties of the fields and the contract.
-fn document_with(contract: &Contract, custom_of_fields: &[Parts], custom: Parts) -> Value {
+fn document_with(
+    contract: &Contract,
+    custom_of_fields: &[ContractParts],
+    custom: ContractParts,
+) -> Value {
     let mut dataset = json!({"name": contract.name, "logicalType": "object"});
     if !contract.doc.is_empty() {
         dataset["description"] = json!(contract.doc);
@@ -118,7 +126,7 @@ fn service_levels(contract: &Contract) -> Vec<Value> {
     levels
 }
 
-fn property(contract: &Contract, field: &Field, custom: Option<&Parts>) -> Value {
+fn property(contract: &Contract, field: &Field, custom: Option<&ContractParts>) -> Value {
     let mut property = json!({"name": field.name});
     let primary = contract.keys.iter().find(|key| key.primary);
     if let Some(position) =
@@ -276,14 +284,14 @@ fn quality(contract: &Contract) -> Vec<Value> {
     unique.chain(contract.rules.iter().map(rule)).collect()
 }
 
-fn policy(on_fail: Option<OnFail>) -> Parts {
+fn policy(on_fail: Option<OnFail>) -> ContractParts {
     on_fail
         .map(|policy| ("on_fail".to_owned(), json!(policy)))
         .into_iter()
         .collect()
 }
 
-fn add_custom_properties(object: &mut Value, custom: Parts) {
+fn add_custom_properties(object: &mut Value, custom: ContractParts) {
     if !custom.is_empty() {
         let properties = custom
             .into_iter()

@@ -22,7 +22,7 @@ pub(super) fn export(contracts: &[Contract]) -> ExportedText {
     let mut names = UniqueNames::default();
     let mut uses_timestamp = false;
     for contract in contracts {
-        let mut message = Message::default();
+        let mut message = MessageBody::default();
         message.add_contract(contract);
         uses_timestamp |= message.uses_timestamp;
         body.push('\n');
@@ -115,7 +115,7 @@ fn write_comment(out: &mut String, text: &str) {
 
 /// The body of a message. In Protobuf, fields, types and enum values share one scope.
 #[derive(Default)]
-struct Message {
+struct MessageBody {
     scope: UniqueNames,
     /// The JSON names of the fields, which must be unique too.
     json_names: BTreeSet<String>,
@@ -123,7 +123,7 @@ struct Message {
     uses_timestamp: bool,
 }
 
-impl Message {
+impl MessageBody {
     fn add_contract(&mut self, contract: &Contract) {
         let reserved: BTreeSet<&str> = contract
             .reserved
@@ -177,8 +177,8 @@ impl Message {
     fn add_field(&mut self, field: &Field, column: &str, number: usize) {
         let (ty, label) = self.field_type(&field.ty, column);
         let label = match label {
-            Label::Optional if !field.is_required() => "optional ",
-            Label::Repeated => "repeated ",
+            FieldCardinality::Optional if !field.is_required() => "optional ",
+            FieldCardinality::Repeated => "repeated ",
             _ => "",
         };
         let options = if field.deprecated.is_some() {
@@ -194,24 +194,24 @@ impl Message {
     }
 
     /// The type of a field, and its label.
-    fn field_type(&mut self, ty: &DataType, column: &str) -> (String, Label) {
+    fn field_type(&mut self, ty: &DataType, column: &str) -> (String, FieldCardinality) {
         match ty {
             DataType::List(item) => {
                 let (item, label) = self.field_type(item, column);
                 match label {
-                    Label::Repeated | Label::Map => (
+                    FieldCardinality::Repeated | FieldCardinality::Map => (
                         self.add_wrapper(column, &[("items", &item, label)]),
-                        Label::Repeated,
+                        FieldCardinality::Repeated,
                     ),
-                    _ => (item, Label::Repeated),
+                    _ => (item, FieldCardinality::Repeated),
                 }
             }
             DataType::Map(key, value) => {
                 let (value, label) = self.field_type(value, column);
                 let (value, label) = match label {
-                    Label::Repeated | Label::Map => (
+                    FieldCardinality::Repeated | FieldCardinality::Map => (
                         self.add_wrapper(column, &[("items", &value, label)]),
-                        Label::Message,
+                        FieldCardinality::Message,
                     ),
                     _ => (value, label),
                 };
@@ -219,24 +219,27 @@ impl Message {
                     key.is_integer() || matches!(**key, DataType::String | DataType::Boolean);
                 let (key, key_label) = self.field_type(key, column);
                 if can_be_key {
-                    (format!("map<{key}, {value}>"), Label::Map)
+                    (format!("map<{key}, {value}>"), FieldCardinality::Map)
                 } else {
                     (
                         self.add_wrapper(
                             &format!("{column}_entry"),
                             &[("key", &key, key_label), ("value", &value, label)],
                         ),
-                        Label::Repeated,
+                        FieldCardinality::Repeated,
                     )
                 }
             }
-            DataType::Struct(parts) => (self.add_message(parts, column), Label::Message),
-            DataType::Enum(values) => (self.add_enum(values, column), Label::Optional),
+            DataType::Struct(parts) => (self.add_message(parts, column), FieldCardinality::Message),
+            DataType::Enum(values) => (self.add_enum(values, column), FieldCardinality::Optional),
             DataType::Timestamp { zone: Some(_), .. } => {
                 self.uses_timestamp = true;
-                ("google.protobuf.Timestamp".to_owned(), Label::Message)
+                (
+                    "google.protobuf.Timestamp".to_owned(),
+                    FieldCardinality::Message,
+                )
             }
-            scalar => (self::scalar(scalar).to_owned(), Label::Optional),
+            scalar => (self::scalar(scalar).to_owned(), FieldCardinality::Optional),
         }
     }
 
@@ -248,12 +251,12 @@ impl Message {
     }
 
     /// Declares a message for values that Protobuf does not allow in a list or a map, such as other lists.
-    fn add_wrapper(&mut self, column: &str, parts: &[(&str, &str, Label)]) -> String {
+    fn add_wrapper(&mut self, column: &str, parts: &[(&str, &str, FieldCardinality)]) -> String {
         let name = self.scope.unique(names::contract_name(column));
-        let line = |(at, (part, ty, label)): (usize, &(&str, &str, Label))| {
+        let line = |(at, (part, ty, label)): (usize, &(&str, &str, FieldCardinality))| {
             let label = match label {
-                Label::Repeated => "repeated ",
-                Label::Optional => "optional ",
+                FieldCardinality::Repeated => "repeated ",
+                FieldCardinality::Optional => "optional ",
                 _ => "",
             };
             format!("{label}{ty} {part} = {};", at + 1)
@@ -268,7 +271,7 @@ impl Message {
 
     fn add_message(&mut self, parts: &[(String, DataType)], column: &str) -> String {
         let name = self.scope.unique(names::contract_name(column));
-        let mut inner = Message::default();
+        let mut inner = MessageBody::default();
         inner.scope.unique(name.clone());
         let columns: Vec<String> = parts
             .iter()
@@ -299,7 +302,7 @@ impl Message {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Label {
+enum FieldCardinality {
     /// `optional`, if the field is nullable.
     Optional,
     /// No label: a message can always be missing.

@@ -1,6 +1,6 @@
 //! The contents of a feature file.
 
-use super::{ArgValue, Args, Spanned, Spans, StepDef, StepUse};
+use super::{ArgValue, ItemSpans, Spanned, StepDef, StepUse, TagArgs};
 use rowan::TextRange;
 use runi_model::contract::{Accept, Release};
 use runi_model::interval::IntervalUnit;
@@ -11,7 +11,7 @@ use runi_model::schedule::Schedule;
 
 /// SQL text and its range. The text is a copy of the file's bytes, so that offsets in the text are offsets in the range.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Sql {
+pub struct SpannedSql {
     /// An expression, a `select`, or a name.
     pub text: String,
     pub range: TextRange,
@@ -21,7 +21,7 @@ pub struct Sql {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TitledSql {
     pub title: Option<Spanned<String>>,
-    pub sql: Sql,
+    pub sql: SpannedSql,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -29,44 +29,44 @@ pub struct FeatureFile {
     /// The title after `Feature:`.
     pub name: Option<Spanned<String>>,
     pub doc: String,
-    pub scenarios: Vec<Scenario>,
+    pub scenarios: Vec<ScenarioDef>,
     pub steps: Vec<StepDef>,
-    pub spans: Spans,
+    pub spans: ItemSpans,
 }
 
 /// `@module(layer=…, domain=…)`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Module {
+pub struct ModuleTag {
     /// `bronze`, `silver` or `gold`.
     pub layer: Option<Spanned<String>>,
     pub domain: Option<Spanned<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Scenario {
+pub struct ScenarioDef {
     pub name: Spanned<String>,
     /// The whole item.
     pub range: TextRange,
     /// Whether a part could not be read. A source, step or sink may then be missing, and an unknown name may refer to it.
     pub damaged: bool,
     pub doc: String,
-    pub module: Module,
+    pub module: ModuleTag,
     pub herd: Option<Spanned<String>>,
     /// Other tags above it, such as `@nightly`; selectors use them.
     pub labels: Vec<Spanned<String>>,
     pub accepted: Vec<Spanned<Accept>>,
-    pub sources: Vec<Source>,
+    pub sources: Vec<SourceTag>,
     pub steps: Vec<StepUse>,
-    pub sinks: Vec<Sink>,
+    pub sinks: Vec<SinkTag>,
     /// `` `checks` `` at the end of `Then` lines.
-    pub checks: Vec<Check>,
+    pub checks: Vec<ThenCheck>,
     /// The lines of prose, in order.
     pub narration: Vec<Narration>,
-    pub quality: Vec<Quality>,
+    pub quality: Vec<QualityTag>,
     /// Expressions over `read(x)`, `valid(x)`, `invalid(x)` and `rows(step)`.
     pub asserts: Vec<TitledSql>,
-    pub alerts: Vec<Alert>,
-    pub window: Option<Window>,
+    pub alerts: Vec<AlertTag>,
+    pub window: Option<WindowTag>,
     /// `@interval(day)`.
     pub interval: Option<Spanned<IntervalUnit>>,
     /// `@schedule("0 6 * * *", zone=Europe/Paris)`.
@@ -77,20 +77,20 @@ pub struct Scenario {
     pub timeout: Option<Spanned<Duration>>,
     /// `@resources(cpu=2, memory=4GiB)`.
     pub resources: Option<Spanned<Resources>>,
-    pub synthetic: Option<Synthetic>,
-    pub goldens: Vec<Golden>,
-    pub examples: Vec<Examples>,
+    pub synthetic: Option<SyntheticTag>,
+    pub goldens: Vec<GoldenTag>,
+    pub examples: Vec<ExamplesBlock>,
 }
 
-impl Scenario {
+impl ScenarioDef {
     /// The names of its sinks, in order.
     #[must_use]
     pub fn sink_names(&self) -> Vec<String> {
-        name::sink_names(self.sinks.iter().map(Sink::named_after))
+        name::sink_names(self.sinks.iter().map(SinkTag::named_after))
     }
 
     /// The SQL of its own steps, of its checks and of its sinks.
-    pub fn sql(&self) -> impl Iterator<Item = &Sql> {
+    pub fn sql(&self) -> impl Iterator<Item = &SpannedSql> {
         let routes = self.sinks.iter().filter_map(|sink| match &sink.route {
             SinkRoute::When(sql) => Some(sql),
             _ => None,
@@ -105,10 +105,10 @@ impl Scenario {
 
 /// `@source(type=…, …) as name`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Source {
+pub struct SourceTag {
     /// `as name`; without it, the contract's name in snake case.
     pub name: Option<Spanned<String>>,
-    pub args: Args,
+    pub args: TagArgs,
     /// For the rows that break a rule of its contract.
     pub releases: Vec<Spanned<Release>>,
     /// Whether the parser reported a problem in it, so that arguments may be missing.
@@ -116,7 +116,7 @@ pub struct Source {
     pub range: TextRange,
 }
 
-impl Source {
+impl SourceTag {
     /// The name of its view.
     #[must_use]
     pub fn view(&self) -> String {
@@ -129,8 +129,8 @@ impl Source {
 
 /// `@sink(…) when … | otherwise`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sink {
-    pub args: Args,
+pub struct SinkTag {
+    pub args: TagArgs,
     pub route: SinkRoute,
     /// The number of steps above it. The sink reads the last of them, or the first source if there is none.
     pub after: usize,
@@ -139,7 +139,7 @@ pub struct Sink {
     pub range: TextRange,
 }
 
-impl Sink {
+impl SinkTag {
     /// Its name, without the number of a repeated name.
     #[must_use]
     pub fn base_name(&self) -> String {
@@ -167,7 +167,7 @@ impl Sink {
 pub enum SinkRoute {
     All,
     /// The valid rows that match the condition and that no earlier `when` sink of the step took.
-    When(Sql),
+    When(SpannedSql),
     /// The valid rows that no `when` sink of the step took.
     Otherwise,
     /// The quarantine (`on=invalid`).
@@ -176,10 +176,10 @@ pub enum SinkRoute {
 
 /// A code span at the end of a `Then` line. It is checked on the rows that reach the sinks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Check {
+pub struct ThenCheck {
     /// The prose before the span.
     pub title: String,
-    pub sql: Sql,
+    pub sql: SpannedSql,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -210,7 +210,7 @@ pub struct Narration {
 
 /// `@quality(max_invalid=1%, of=trades)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Quality {
+pub struct QualityTag {
     /// The maximum share of quarantined rows.
     pub max_invalid: Option<Spanned<Percent>>,
     /// The minimum number of valid rows.
@@ -222,7 +222,7 @@ pub struct Quality {
 
 /// `@alert(on=quality, to="…")`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Alert {
+pub struct AlertTag {
     pub on: Spanned<AlertEvent>,
     /// The name of an alert target of the environment, a file, or an http(s) address.
     pub to: Spanned<String>,
@@ -231,7 +231,7 @@ pub struct Alert {
 
 /// `@window(5m, on=column, watermark=30s, late=quarantine)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Window {
+pub struct WindowTag {
     /// Length of a tumbling or sliding window.
     pub length: Option<Duration>,
     /// Hop of a sliding window.
@@ -254,7 +254,7 @@ pub struct Window {
 
 /// `@synthetic(rows=100, seed=7)`, with the defaults of missing arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Synthetic {
+pub struct SyntheticTag {
     pub rows: u64,
     pub seed: u64,
     pub range: TextRange,
@@ -262,17 +262,17 @@ pub struct Synthetic {
 
 /// `@golden(input="…", output="…")`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Golden {
+pub struct GoldenTag {
     /// Rows of the source named in `of`, or of the first source.
     pub input: Option<Spanned<String>>,
     /// Expected rows of the sink, or of the quarantine.
     pub output: Spanned<String>,
     /// All arguments, including `<source>=path` for further inputs, and `sink=`.
-    pub args: Args,
+    pub args: TagArgs,
     pub range: TextRange,
 }
 
-impl Golden {
+impl GoldenTag {
     /// The arguments that say how rows are compared.
     pub const MODES: [&'static str; 5] = ["order", "key", "columns", "ignore", "tolerance"];
 
@@ -296,19 +296,19 @@ impl Golden {
 
 /// An `Examples:` block: input tables, `become`, output tables.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Examples {
+pub struct ExamplesBlock {
     pub title: Spanned<String>,
     /// Arguments of a reusable step, from `with name=value, …` after the title.
-    pub args: Args,
+    pub args: TagArgs,
     /// Input rows: one table without a name for a step, one named table per source for a scenario.
-    pub input: Vec<Table>,
+    pub input: Vec<ExampleTable>,
     /// Expected rows. In a scenario, the tables are named after sinks, or `invalid`.
-    pub output: Vec<Table>,
+    pub output: Vec<ExampleTable>,
     pub range: TextRange,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Table {
+pub struct ExampleTable {
     /// The view (`Given trades`) or the sink whose rows these are.
     pub name: Option<Spanned<String>>,
     pub header: Vec<Spanned<String>>,

@@ -1,6 +1,6 @@
 //! The contents of files as plain values. [`crate::lower`] creates them, and every check reads them.
 //!
-//! Contracts contain no offsets (see [`Spans`]): two contracts with the same meaning are equal, and an edit that only moves text does not
+//! Contracts contain no offsets (see [`ItemSpans`]): two contracts with the same meaning are equal, and an edit that only moves text does not
 //! re-run the checks of other files. Features contain their ranges, because no other file reads them.
 
 mod feature;
@@ -8,11 +8,12 @@ mod step;
 mod tag;
 
 pub use feature::{
-    Alert, Check, Examples, FeatureFile, Golden, Module, Narration, NarrationWord, Quality,
-    Scenario, Sink, SinkRoute, Source, Sql, Synthetic, Table, TableRow, TitledSql, Window,
+    AlertTag, ExampleTable, ExamplesBlock, FeatureFile, GoldenTag, ModuleTag, Narration,
+    NarrationWord, QualityTag, ScenarioDef, SinkRoute, SinkTag, SourceTag, SpannedSql,
+    SyntheticTag, TableRow, ThenCheck, TitledSql, WindowTag,
 };
-pub use step::{Action, DoBlock, Param, ParamType, StepBody, StepDef, StepUse};
-pub use tag::{Arg, ArgValue, Args};
+pub use step::{DoBlock, ParamType, StepAction, StepBody, StepDef, StepParam, StepUse};
+pub use tag::{ArgValue, TagArg, TagArgs};
 
 use rowan::TextRange;
 use runi_model::contract::Contract;
@@ -36,7 +37,7 @@ impl<T> Spanned<T> {
 pub struct ContractFile {
     /// Usually one.
     pub contracts: Vec<Contract>,
-    pub spans: Spans,
+    pub spans: ItemSpans,
 }
 
 /// The ranges of a file's items, by the paths that [`runi_model::diagnostic::ItemPath`] uses.
@@ -46,9 +47,9 @@ pub struct ContractFile {
 /// repeated tags), `<Contract>/rule/<n>` (the title, or the expression), `<Contract>/rule/<n>/sql`.
 /// Keys of a feature file: `Step/<name>` or `Step/<name>@<version>`, `Scenario/<name>`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Spans(pub BTreeMap<String, TextRange>);
+pub struct ItemSpans(pub BTreeMap<String, TextRange>);
 
-impl Spans {
+impl ItemSpans {
     #[must_use]
     pub fn get(&self, key: &str) -> Option<TextRange> {
         self.0.get(key).copied()

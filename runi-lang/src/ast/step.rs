@@ -1,6 +1,6 @@
 //! Steps of scenarios, and reusable steps.
 
-use super::{Args, Examples, Module, Spanned, Sql, TitledSql};
+use super::{ExamplesBlock, ModuleTag, Spanned, SpannedSql, TagArgs, TitledSql};
 use rowan::TextRange;
 use runi_model::contract::{Accept, OnFail, Release};
 use runi_model::ir::{MinGroup, Resources};
@@ -21,7 +21,7 @@ pub struct StepUse {
     /// `as name`.
     pub alias: Option<Spanned<String>>,
     /// The other arguments: the parameters of a reusable step.
-    pub args: Args,
+    pub args: TagArgs,
     /// Empty for a use of a reusable step.
     pub body: StepBody,
     pub on_fail: Option<Spanned<OnFail>>,
@@ -51,16 +51,16 @@ pub struct StepDef {
     pub version: Option<Spanned<u32>>,
     pub range: TextRange,
     pub doc: String,
-    pub module: Module,
+    pub module: ModuleTag,
     pub accepted: Vec<Spanned<Accept>>,
-    pub params: Vec<Param>,
+    pub params: Vec<StepParam>,
     /// `needs name type, …`.
     pub needs: Vec<(Spanned<String>, Spanned<DataType>)>,
     /// `gives name type, …`.
     pub gives: Vec<(Spanned<String>, Spanned<DataType>)>,
     pub body: StepBody,
     pub on_fail: Option<Spanned<OnFail>>,
-    pub examples: Vec<Examples>,
+    pub examples: Vec<ExamplesBlock>,
 }
 
 impl StepDef {
@@ -75,7 +75,7 @@ impl StepDef {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Param {
+pub struct StepParam {
     /// Without `$`.
     pub name: Spanned<String>,
     pub ty: Spanned<ParamType>,
@@ -119,19 +119,21 @@ impl StepBody {
         self.when.is_empty() && self.then.is_empty() && self.actions.is_empty()
     }
 
-    pub fn sql(&self) -> impl Iterator<Item = &Sql> {
+    pub fn sql(&self) -> impl Iterator<Item = &SpannedSql> {
         let conditions = self
             .when
             .iter()
             .chain(&self.then)
             .map(|condition| &condition.sql);
         conditions.chain(self.actions.iter().flat_map(|block| match &block.action {
-            Action::Assign(assignments) => assignments.iter().map(|(_, sql)| sql).collect(),
-            Action::DropWhere(sql) | Action::KeepWhere(sql) | Action::Query(sql) => vec![sql],
-            Action::Rename(_)
-            | Action::DropColumns(_)
-            | Action::KeepColumns(_)
-            | Action::Broken => Vec::new(),
+            StepAction::Assign(assignments) => assignments.iter().map(|(_, sql)| sql).collect(),
+            StepAction::DropWhere(sql) | StepAction::KeepWhere(sql) | StepAction::Query(sql) => {
+                vec![sql]
+            }
+            StepAction::Rename(_)
+            | StepAction::DropColumns(_)
+            | StepAction::KeepColumns(_)
+            | StepAction::Broken => Vec::new(),
         }))
     }
 }
@@ -139,15 +141,15 @@ impl StepBody {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DoBlock {
     pub title: Option<Spanned<String>>,
-    pub action: Action,
+    pub action: StepAction,
     /// The range of the body.
     pub range: TextRange,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum StepAction {
     /// `column = expression, …`; a target may be `$param`.
-    Assign(Vec<(Spanned<String>, Sql)>),
+    Assign(Vec<(Spanned<String>, SpannedSql)>),
     /// `rename a to b, …`.
     Rename(Vec<(Spanned<String>, Spanned<String>)>),
     /// `drop a, b`.
@@ -155,11 +157,11 @@ pub enum Action {
     /// `keep a, b`.
     KeepColumns(Vec<Spanned<String>>),
     /// `drop where e`.
-    DropWhere(Sql),
+    DropWhere(SpannedSql),
     /// `keep where e`.
-    KeepWhere(Sql),
+    KeepWhere(SpannedSql),
     /// `select …` or `with …`.
-    Query(Sql),
+    Query(SpannedSql),
     /// An action that could not be read and was reported.
     Broken,
 }

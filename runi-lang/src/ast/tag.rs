@@ -4,13 +4,13 @@ use super::Spanned;
 use rowan::TextRange;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Args {
-    pub items: Vec<Arg>,
+pub struct TagArgs {
+    pub items: Vec<TagArg>,
 }
 
 /// `value` or `name=value`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Arg {
+pub struct TagArg {
     pub name: Option<Spanned<String>>,
     pub value: Spanned<ArgValue>,
 }
@@ -32,7 +32,7 @@ impl ArgValue {
     }
 }
 
-impl Args {
+impl TagArgs {
     /// The text of `name=`, quoted or not.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&str> {

@@ -2,14 +2,14 @@
 //! source that reads its data.
 
 use super::api::{ContractEntry, EndpointFacts, GoldenInput, ScenarioFacts};
-use super::column_match::ColumnMatch;
+use super::column_match::SourceColumnMatch;
 use super::computed::shown_of_computed;
 use super::conformance::field_place;
 use super::file_set::fold_case;
 use super::labeled::{
-    LabeledColumn, LabeledEndpoint, LabeledSinks, LabeledSources, Links, Scenarios,
+    LabeledColumn, LabeledEndpoint, LabeledSinks, LabeledSources, LinkResolver, WorkspaceScenarios,
 };
-use super::labels::{Label, accepts, is_as_strict};
+use super::labels::{PrivacyLabel, accepts, is_as_strict};
 use super::masked_again::masked_by_others;
 use super::rows_between::chosen_rows;
 use runi_model::contract::{Contract, Field};
@@ -32,9 +32,9 @@ type SinksByPath<'f> = BTreeMap<&'f str, Vec<(usize, &'f EndpointFacts)>>;
 /// its name. `denies_inference` is the setting of the workspace.
 #[must_use]
 pub fn check_across_scenarios(
-    scenarios: &Scenarios<'_>,
+    scenarios: &WorkspaceScenarios<'_>,
     contract: &dyn Fn(&str) -> Option<ContractEntry>,
-    links: &dyn Links,
+    links: &dyn LinkResolver,
     denies_inference: bool,
 ) -> Vec<Diagnostic> {
     let mut found = Vec::new();
@@ -100,7 +100,7 @@ pub fn check_across_scenarios(
             let Some(contract) = source.contract.as_deref().and_then(contract) else {
                 continue;
             };
-            let reader = Reader {
+            let reader = ContractedSource {
                 place: place(scenarios, at, source),
                 source,
                 contract,
@@ -155,7 +155,7 @@ fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagn
 }
 
 /// Whether a path leads to Runi's own state. It has quarantined rows, whose labels no contract declares.
-fn reads_state(path: &str, links: &dyn Links) -> bool {
+fn reads_state(path: &str, links: &dyn LinkResolver) -> bool {
     let start = if is_glob(path) {
         literal_prefix(path)
             .rsplit_once('/')
@@ -175,7 +175,11 @@ fn reads_state(path: &str, links: &dyn Links) -> bool {
 }
 
 /// Reports alerts and goldens that would change a file that a scenario reads or writes, or a file in one of its Delta tables.
-fn files_with_data(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec<Diagnostic>) {
+fn files_with_data(
+    scenarios: &WorkspaceScenarios<'_>,
+    links: &dyn LinkResolver,
+    found: &mut Vec<Diagnostic>,
+) {
     if scenarios
         .iter()
         .all(|(_, facts)| facts.alerts.is_empty() && facts.goldens.is_empty())
@@ -217,7 +221,11 @@ fn files_with_data(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec
 }
 
 /// Reports goldens whose update would replace a file that they read themselves.
-fn goldens_into_inputs(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut Vec<Diagnostic>) {
+fn goldens_into_inputs(
+    scenarios: &WorkspaceScenarios<'_>,
+    links: &dyn LinkResolver,
+    found: &mut Vec<Diagnostic>,
+) {
     for (file, facts) in scenarios {
         for (golden, input, read_at) in &facts.golden_reads {
             let Some((output, written_at)) = facts.goldens.get(*golden) else {
@@ -237,7 +245,7 @@ fn goldens_into_inputs(scenarios: &Scenarios<'_>, links: &dyn Links, found: &mut
 }
 
 /// The place of an endpoint of the scenario at this position.
-fn place(scenarios: &Scenarios<'_>, scenario: usize, endpoint: &EndpointFacts) -> Place {
+fn place(scenarios: &WorkspaceScenarios<'_>, scenario: usize, endpoint: &EndpointFacts) -> Place {
     endpoint.place(scenarios.get(scenario).map_or("", |(file, _)| file))
 }
 
@@ -252,7 +260,7 @@ fn rank(layer: &str) -> Option<u8> {
 
 /// Reports a source that reads a higher layer than that of its scenario.
 fn layer_problem(
-    scenarios: &Scenarios<'_>,
+    scenarios: &WorkspaceScenarios<'_>,
     reader: usize,
     source: &EndpointFacts,
     sinks: &SinksByPath<'_>,
@@ -294,7 +302,7 @@ fn sinks_read_by<'f>(
 }
 
 /// A source with a contract, and its place.
-struct Reader<'f> {
+struct ContractedSource<'f> {
     place: Place,
     source: &'f EndpointFacts,
     contract: ContractEntry,
@@ -306,18 +314,19 @@ struct Reader<'f> {
 fn lost_labels(
     labeled: &LabeledEndpoint<'_>,
     is_sink: bool,
-    reader: &Reader<'_>,
+    reader: &ContractedSource<'_>,
 ) -> Vec<Diagnostic> {
     let (from, source) = (labeled.facts, reader.source);
     let contract = &reader.contract.binding.contract;
     let has_raw_records = from.has_raw_records;
-    let matching = ColumnMatch::of(from.format, source.format);
+    let matching = SourceColumnMatch::of(from.format, source.format);
     // Two sheets of a workbook, or two roots of a document, have different cells.
     if matches!((from.format, source.format), (RecordFormat::Shaped(one), RecordFormat::Shaped(other)) if one.is_apart(other))
     {
         return Vec::new();
     }
-    if matching == ColumnMatch::ByName && !has_raw_records && from.contract == source.contract {
+    if matching == SourceColumnMatch::ByName && !has_raw_records && from.contract == source.contract
+    {
         return Vec::new();
     }
     let mut found = Vec::new();
@@ -362,13 +371,13 @@ fn lost_labels(
                 .with_help(format!("give `{read_as}` the labels of the scenario's sources, or remove `raw_quarantine` from the herd"));
         }
         match matching {
-            ColumnMatch::ByName => {}
-            ColumnMatch::ByPosition => {
+            SourceColumnMatch::ByName => {}
+            SourceColumnMatch::ByPosition => {
                 problem = problem.with_note(
                     "the files have no column names, so columns are matched by position",
                 );
             }
-            ColumnMatch::Unknown => {
+            SourceColumnMatch::Unknown => {
                 let (written_as, read_as) = (from.format, source.format);
                 let action = if is_sink { "written" } else { "read elsewhere" };
                 // A layout does not know the values of its arguments.
@@ -387,7 +396,7 @@ fn lost_labels(
         }
         found.push(problem);
         // These problems are the same for every field: one report is enough.
-        if !label.is_own() || matching == ColumnMatch::Unknown || has_raw_records {
+        if !label.is_own() || matching == SourceColumnMatch::Unknown || has_raw_records {
             break;
         }
     }
@@ -396,24 +405,24 @@ fn lost_labels(
 
 /// The first label of a column that a field lacks.
 fn lost_label<'l>(
-    matching: ColumnMatch,
+    matching: SourceColumnMatch,
     from: &EndpointFacts,
     is_sink: bool,
     column: &'l LabeledColumn,
     contract: &Contract,
     field: &Field,
-) -> Option<&'l Label> {
-    let keeps = |label: &Label| match is_sink {
+) -> Option<&'l PrivacyLabel> {
+    let keeps = |label: &PrivacyLabel| match is_sink {
         true => accepts(contract, field, label).is_ok(),
         false => is_as_strict(contract, field, label),
     };
     // A column that mixes several values can declare only one category of personal data, so one of them is enough.
-    let is_mixed = matching == ColumnMatch::Unknown || from.has_raw_records;
+    let is_mixed = matching == SourceColumnMatch::Unknown || from.has_raw_records;
     let mut all_labels = from.labeled.iter().flat_map(|column| &column.labels);
     let has_category =
-        is_mixed && all_labels.any(|label| matches!(label, Label::Pii(_)) && keeps(label));
+        is_mixed && all_labels.any(|label| matches!(label, PrivacyLabel::Pii(_)) && keeps(label));
     column
         .labels
         .iter()
-        .find(|label| !(keeps(label) || has_category && matches!(label, Label::Pii(_))))
+        .find(|label| !(keeps(label) || has_category && matches!(label, PrivacyLabel::Pii(_))))
 }

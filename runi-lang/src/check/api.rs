@@ -1,11 +1,11 @@
 //! Input and output of the checks.
 
-use super::computed::MaskedColumn;
+use super::computed::MaskedSinkColumn;
 use super::flow::StepFlows;
 use super::labeled::LabeledColumn;
 use super::leaks::ShownPresence;
 use super::rows_between::SinkRows;
-use crate::ast::{Action, ParamType, Spanned, StepDef};
+use crate::ast::{ParamType, Spanned, StepAction, StepDef};
 use crate::workspace::{Environment, Herd};
 use runi_model::contract::{OnFail, Release};
 use runi_model::diagnostic::{At, Diagnostic, Place};
@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Gives checks access to other files. Only [`Lookup::step_body`] returns bodies or offsets, so that editing a body does not invalidate
+/// Gives checks access to other files. Only [`WorkspaceLookup::step_body`] returns bodies or offsets, so that editing a body does not invalidate
 /// the checks of other files.
-pub trait Lookup {
+pub trait WorkspaceLookup {
     fn contract(&self, name: &str) -> Option<ContractEntry>;
     /// Every contract's name, for suggestions.
     fn contract_names(&self) -> Vec<String>;
@@ -106,7 +106,7 @@ pub fn step_entry(path: &str, def: &StepDef) -> StepEntry {
         .body
         .actions
         .iter()
-        .any(|block| matches!(block.action, Action::Query(_)));
+        .any(|block| matches!(block.action, StepAction::Query(_)));
     let columns = |list: &[(Spanned<String>, Spanned<DataType>)]| {
         list.iter()
             .map(|(name, ty)| (name.value.clone(), ty.value.clone()))
@@ -149,12 +149,12 @@ pub fn step_entry(path: &str, def: &StepDef) -> StepEntry {
 
 /// The result of [`super::check_feature`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Checked {
+pub struct CheckedFeature {
     /// Sorted by offset.
     pub diagnostics: Vec<Diagnostic>,
     /// Files and secrets that must exist, without files that a sink of this feature file writes. The compiler does not look for them
     /// itself.
-    pub requirements: Vec<Requirement>,
+    pub requirements: Vec<RunRequirement>,
     /// One per scenario, in order.
     pub scenarios: Vec<ScenarioFacts>,
 }
@@ -256,7 +256,7 @@ pub struct EndpointFacts {
     /// For a sink, the columns that show where the sources have values.
     pub(crate) presences: Vec<ShownPresence>,
     /// For a sink, the columns with masks.
-    pub(crate) masked: Vec<MaskedColumn>,
+    pub(crate) masked: Vec<MaskedSinkColumn>,
     /// For a sink, what decides its rows.
     pub(crate) rows: SinkRows,
     /// For a source, its name.
@@ -327,7 +327,7 @@ impl EndpointFacts {
 
 /// A file or secret that a scenario needs to run. The caller checks whether it exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Requirement {
+pub struct RunRequirement {
     pub kind: RequirementKind,
     /// The path, glob or secret reference, resolved in the environment.
     pub value: String,

@@ -2,11 +2,11 @@
 
 use super::ContractEntry;
 use super::column::{TracedColumn, find, labels_of_failure, labels_of_value, schema};
-use super::ctx::Ctx;
-use super::labels::{Labels, SensitiveField, is_of_dataset};
+use super::ctx::CheckContext;
+use super::labels::{PrivacyLabels, SensitiveField, is_of_dataset};
 use super::leaks::SourcePresence;
 use super::rows_between::SinkRows;
-use super::scenario::{ScenarioChecker, View};
+use super::scenario::{ScenarioChecker, ScenarioView};
 use crate::ast::SinkRoute;
 use runi_model::contract::{Classification, Contract, Field, FieldRules, Key, OnFail};
 use runi_model::diagnostic::Place;
@@ -18,24 +18,24 @@ use std::sync::Arc;
 
 /// A condition, a key or an order that decides by sensitive fields which rows there are.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Choice {
+pub(crate) struct RowChoice {
     place: Place,
     /// Such as ``a `@then` ``.
     what: String,
-    labels: Labels,
+    labels: PrivacyLabels,
 }
 
 /// Everything that chose the rows of a relation by sensitive fields.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Choices {
-    choices: Vec<Arc<Choice>>,
+pub(crate) struct RowChoices {
+    choices: Vec<Arc<RowChoice>>,
     /// The sources whose rows decide which rows there are.
     pub(crate) sources: BTreeSet<String>,
     /// What decides by its presence which rows there are.
-    presences: Labels,
+    presences: PrivacyLabels,
 }
 
-impl Choices {
+impl RowChoices {
     pub(crate) fn of_source(name: &str) -> Self {
         Self {
             sources: BTreeSet::from([name.to_owned()]),
@@ -44,10 +44,10 @@ impl Choices {
     }
 
     /// Adds a choice, unless it does not depend on sensitive fields.
-    pub(crate) fn add(&mut self, place: Place, what: impl Into<String>, labels: Labels) {
+    pub(crate) fn add(&mut self, place: Place, what: impl Into<String>, labels: PrivacyLabels) {
         self.presences.merge(&labels.without_values());
         if !labels.is_empty() {
-            self.choices.push(Arc::new(Choice {
+            self.choices.push(Arc::new(RowChoice {
                 place,
                 what: what.into(),
                 labels,
@@ -56,15 +56,15 @@ impl Choices {
     }
 
     /// The labels of all choices.
-    pub(crate) fn labels(&self) -> Labels {
-        let mut labels = Labels::default();
+    pub(crate) fn labels(&self) -> PrivacyLabels {
+        let mut labels = PrivacyLabels::default();
         self.choices
             .iter()
             .for_each(|choice| labels.merge(&choice.labels));
         labels
     }
 
-    pub(super) fn labels_of_each(&self) -> impl Iterator<Item = &Labels> {
+    pub(super) fn labels_of_each(&self) -> impl Iterator<Item = &PrivacyLabels> {
         self.choices.iter().map(|choice| &choice.labels)
     }
 
@@ -104,14 +104,14 @@ impl Choices {
                 .any(|influencer| influencer.field.is_called(field))
             {
                 is_used = true;
-                let Choice {
+                let RowChoice {
                     place,
                     what,
                     labels,
                 } = &**choice;
                 let mut labels = labels.clone();
                 labels.release(field);
-                *choice = Arc::new(Choice {
+                *choice = Arc::new(RowChoice {
                     place: place.clone(),
                     what: what.clone(),
                     labels,
@@ -127,7 +127,7 @@ impl Choices {
     /// Whether a source's cell keeps the rules on its field's own line is public, but not whether a computed cell does.
     pub(crate) fn add_contract(
         &mut self,
-        ctx: &Ctx<'_>,
+        ctx: &CheckContext<'_>,
         entry: &ContractEntry,
         cols: &[TracedColumn],
         place: &Place,
@@ -139,7 +139,7 @@ impl Choices {
         let is_enforced =
             |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine;
         let value = |names: &[String]| {
-            let mut labels = Labels::default();
+            let mut labels = PrivacyLabels::default();
             names
                 .iter()
                 .filter_map(|name| find(cols, name))
@@ -174,7 +174,7 @@ impl Choices {
             if let Some(other) = ctx.lookup.contract(&reference.contract)
                 && let Some(field) = other.binding.contract.field(&reference.target)
             {
-                labels.merge(&Labels::of_field(&other, field, ""));
+                labels.merge(&PrivacyLabels::of_field(&other, field, ""));
             }
             self.add(place.clone(), what, labels);
         }
@@ -208,7 +208,7 @@ impl Choices {
             let mut labels = match is_unique {
                 _ if of_value => col.value.clone(),
                 true => shown_by_equal_cells(col),
-                false => Labels::default(),
+                false => PrivacyLabels::default(),
             };
             if is_required {
                 labels.merge(col.presence());
@@ -223,7 +223,7 @@ impl Choices {
 }
 
 /// What it shows which rows have the same value. That a classified dataset has the same row twice is public.
-fn shown_by_equal_cells(col: &TracedColumn) -> Labels {
+fn shown_by_equal_cells(col: &TracedColumn) -> PrivacyLabels {
     if col.is_unchanged() {
         col.value.own()
     } else {
@@ -232,7 +232,12 @@ fn shown_by_equal_cells(col: &TracedColumn) -> Labels {
 }
 
 /// Whether a column has the cells of a sensitive field whose own contract has the same rules. Whether a source's cell keeps them is public.
-fn has_known_rules(ctx: &Ctx<'_>, contract: &Contract, field: &Field, col: &TracedColumn) -> bool {
+fn has_known_rules(
+    ctx: &CheckContext<'_>,
+    contract: &Contract,
+    field: &Field,
+    col: &TracedColumn,
+) -> bool {
     let follows_from_original = || {
         let (original, name) = col.value.iter().next()?.field.name.split_once('.')?;
         let original = ctx.lookup.contract(original)?;
@@ -328,9 +333,9 @@ pub(super) fn enforced_rules(contract: &Contract, field: &Field) -> EnforcedRule
 pub(crate) fn choices_of_switches(
     checker: &ScenarioChecker<'_, '_>,
     inputs: &[Option<usize>],
-) -> Vec<Choices> {
-    let mut by_view: BTreeMap<usize, Choices> = BTreeMap::new();
-    let mut all: Vec<Choices> = Vec::with_capacity(inputs.len());
+) -> Vec<RowChoices> {
+    let mut by_view: BTreeMap<usize, RowChoices> = BTreeMap::new();
+    let mut all: Vec<RowChoices> = Vec::with_capacity(inputs.len());
     for (sink, input) in checker.scenario.sinks.iter().zip(inputs) {
         let view = input
             .and_then(|at| checker.views.get(at))
@@ -384,8 +389,8 @@ pub(crate) fn add_alerts(
             .split(|c: char| !(c.is_alphanumeric() || c == '_'))
     });
     let words: BTreeSet<&str> = asserts.collect();
-    let asserted = |view: &&View| words.contains(view.name.as_str());
-    let mut ages = Choices::default();
+    let asserted = |view: &&ScenarioView| words.contains(view.name.as_str());
+    let mut ages = RowChoices::default();
     for (source, view) in scenario.sources.iter().zip(&checker.views) {
         let entry = checker.ctx.contract_of(&source.args);
         let column = entry.and_then(|entry| {
@@ -411,7 +416,7 @@ pub(crate) fn add_alerts(
         let mut rows = if tells_quarantined {
             checker.quarantined.clone()
         } else {
-            Choices::default()
+            RowChoices::default()
         };
         if matches!(
             alert.on.value,
@@ -428,7 +433,7 @@ pub(crate) fn add_alerts(
         // Only counts leave, so the classification of a whole dataset does not matter.
         shown.add(
             &rows,
-            Labels::NONE,
+            PrivacyLabels::NONE,
             Some(Classification::Restricted),
             &alert.to.value,
         );
@@ -475,14 +480,14 @@ pub(crate) fn has_rules(contract: &Contract) -> bool {
 
 /// The choices that outputs show, each with the fields that can be worked out and the outputs.
 #[derive(Debug, Default)]
-pub(crate) struct ShownChoices(Vec<(Arc<Choice>, BTreeSet<String>, Vec<String>)>);
+pub(crate) struct ShownChoices(Vec<(Arc<RowChoice>, BTreeSet<String>, Vec<String>)>);
 
 impl ShownChoices {
     /// Adds what the rows of `target` show. Its readers may see the fields of `held`, and datasets with this classification.
     pub(crate) fn add(
         &mut self,
-        rows: &Choices,
-        held: &Labels,
+        rows: &RowChoices,
+        held: &PrivacyLabels,
         classification: Option<Classification>,
         target: &str,
     ) {
@@ -495,7 +500,7 @@ impl ShownChoices {
     /// Adds what the rows of `target` show about the fields for which `is_shown` is true.
     pub(crate) fn add_fields(
         &mut self,
-        rows: &Choices,
+        rows: &RowChoices,
         is_shown: &dyn Fn(&SensitiveField) -> bool,
         target: &str,
     ) {
@@ -526,7 +531,7 @@ impl ShownChoices {
     }
 
     /// `denies_inference` is the setting of the scenario's herd.
-    pub(crate) fn report(self, ctx: &Ctx<'_>, denies_inference: bool) {
+    pub(crate) fn report(self, ctx: &CheckContext<'_>, denies_inference: bool) {
         for (choice, fields, targets) in self.0 {
             let fields: Vec<String> = fields.into_iter().collect();
             let found =

@@ -1,6 +1,6 @@
 //! Columns at one point of a scenario, each with its labels and origins.
 
-use super::labels::{Labels, SensitiveField};
+use super::labels::{PrivacyLabels, SensitiveField};
 use super::sink_columns::has_floats;
 use runi_model::contract::Mask;
 use runi_model::diagnostic::Place;
@@ -15,15 +15,15 @@ use std::sync::Arc;
 /// A column with everything that the checks know about its values. Copies share their data until one of them changes, because most steps
 /// change few of their columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TracedColumn(Arc<Trace>);
+pub(crate) struct TracedColumn(Arc<ColumnTrace>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Trace {
+pub(crate) struct ColumnTrace {
     pub(crate) column: Column,
     /// The sensitive fields that its cells are computed from.
-    pub(crate) value: Labels,
+    pub(crate) value: PrivacyLabels,
     /// The sensitive fields that decide which cells are null, if there may be any.
-    presence: Labels,
+    presence: PrivacyLabels,
     /// The source columns that it is derived from.
     pub(crate) origins: BTreeMap<ColumnRef, Dependence>,
     /// How exact `origins` is.
@@ -31,15 +31,15 @@ pub(crate) struct Trace {
 }
 
 impl Deref for TracedColumn {
-    type Target = Trace;
+    type Target = ColumnTrace;
 
-    fn deref(&self) -> &Trace {
+    fn deref(&self) -> &ColumnTrace {
         &self.0
     }
 }
 
 impl DerefMut for TracedColumn {
-    fn deref_mut(&mut self) -> &mut Trace {
+    fn deref_mut(&mut self) -> &mut ColumnTrace {
         Arc::make_mut(&mut self.0)
     }
 }
@@ -47,13 +47,13 @@ impl DerefMut for TracedColumn {
 impl TracedColumn {
     /// A column without labels and origins.
     pub(crate) fn new(column: Column) -> Self {
-        Self::of_source(column, Labels::default())
+        Self::of_source(column, PrivacyLabels::default())
     }
 
     /// A column of a source with these labels.
-    pub(crate) fn of_source(column: Column, value: Labels) -> Self {
-        let presence = Labels::of_presence(&value);
-        Self(Arc::new(Trace {
+    pub(crate) fn of_source(column: Column, value: PrivacyLabels) -> Self {
+        let presence = PrivacyLabels::of_presence(&value);
+        Self(Arc::new(ColumnTrace {
             column,
             value,
             presence,
@@ -63,11 +63,11 @@ impl TracedColumn {
     }
 
     /// The sensitive fields that decide which cells are null.
-    pub(crate) fn presence(&self) -> &Labels {
+    pub(crate) fn presence(&self) -> &PrivacyLabels {
         if self.column.nullable {
             &self.presence
         } else {
-            Labels::NONE
+            PrivacyLabels::NONE
         }
     }
 
@@ -80,7 +80,7 @@ impl TracedColumn {
     }
 
     /// Adds what a value that depends on the column shows.
-    pub(crate) fn add_shown(&self, how: Dependence, labels: &mut Labels) {
+    pub(crate) fn add_shown(&self, how: Dependence, labels: &mut PrivacyLabels) {
         labels.merge(if self.influence(how) == Influence::Count {
             self.presence()
         } else {
@@ -239,8 +239,8 @@ pub(crate) fn less_certain(a: &Certainty, b: &Certainty) -> Certainty {
 }
 
 /// The sensitive fields that the value of an expression shows.
-pub(crate) fn labels_of_value(typed: &TypedExpr, cols: &[TracedColumn]) -> Labels {
-    let mut labels = Labels::default();
+pub(crate) fn labels_of_value(typed: &TypedExpr, cols: &[TracedColumn]) -> PrivacyLabels {
+    let mut labels = PrivacyLabels::default();
     for (name, how) in &typed.reads {
         if let Some(col) = find(cols, name) {
             col.add_shown(*how, &mut labels);
@@ -251,8 +251,8 @@ pub(crate) fn labels_of_value(typed: &TypedExpr, cols: &[TracedColumn]) -> Label
 
 /// The sensitive fields that decide for which rows an expression fails: `1 / (pay - 5) is null` fails where the pay is 5, although its value
 /// shows only the presence.
-pub(crate) fn labels_of_failure(typed: &TypedExpr, cols: &[TracedColumn]) -> Labels {
-    let mut labels = Labels::default();
+pub(crate) fn labels_of_failure(typed: &TypedExpr, cols: &[TracedColumn]) -> PrivacyLabels {
+    let mut labels = PrivacyLabels::default();
     typed
         .fails_with
         .iter()

@@ -7,7 +7,7 @@ use runi_model::ir::RecordFormat;
 
 /// How the columns of a source are matched with those of the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ColumnMatch {
+pub(super) enum SourceColumnMatch {
     ByName,
     /// The format has no names, and both sides split a line into the same cells.
     ByPosition,
@@ -15,7 +15,7 @@ pub(super) enum ColumnMatch {
     Unknown,
 }
 
-impl ColumnMatch {
+impl SourceColumnMatch {
     pub(super) fn of(written: RecordFormat, read: RecordFormat) -> Self {
         match (written, read) {
             (RecordFormat::Csv { header: false, .. }, _) if written == read => Self::ByPosition,
@@ -63,5 +63,5 @@ pub(super) fn fields_read<'c>(
     source: &EndpointFacts,
     contract: &'c Contract,
 ) -> Vec<&'c Field> {
-    ColumnMatch::of(sink.format, source.format).fields(column, contract)
+    SourceColumnMatch::of(sink.format, source.format).fields(column, contract)
 }

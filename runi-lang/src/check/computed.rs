@@ -6,7 +6,7 @@ use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
 use super::choices::{EnforcedRules, enforced_rules, follows_from};
 use super::column::kept_by_source;
 use super::column_match::fields_read;
-use super::labeled::{LabeledColumn, LabeledEndpoint, LabeledSinks, Scenarios};
+use super::labeled::{LabeledColumn, LabeledEndpoint, LabeledSinks, WorkspaceScenarios};
 use super::leaks::SourcePresence;
 use super::rows_between::SinkRows;
 use super::sources::is_never_null;
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A column of a sink that has a mask, and a source's field that it is derived from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MaskedColumn {
+pub(crate) struct MaskedSinkColumn {
     /// The name of the source.
     pub(crate) source: String,
     /// The field, without its contract.
@@ -32,7 +32,7 @@ pub(crate) struct MaskedColumn {
 
 /// A column that a sink writes.
 #[derive(Clone, Copy)]
-struct Computed<'f> {
+struct ComputedColumn<'f> {
     sink: LabeledEndpoint<'f>,
     column: &'f LabeledColumn,
     /// Whether a sensitive value decides which cells are null.
@@ -45,7 +45,7 @@ struct Computed<'f> {
 
 /// Follows the columns from the sinks that write them to all sources that read them, over any number of scenarios.
 pub(super) fn shown_of_computed<'f>(
-    scenarios: &Scenarios<'f>,
+    scenarios: &WorkspaceScenarios<'f>,
     sinks: &LabeledSinks<'f>,
     contract: &dyn Fn(&str) -> Option<ContractEntry>,
 ) -> Vec<Diagnostic> {
@@ -54,7 +54,7 @@ pub(super) fn shown_of_computed<'f>(
         let LabeledColumn {
             is_decided, masks, ..
         } = *column;
-        (is_decided || masks != MaskSet::ALL).then_some(Computed {
+        (is_decided || masks != MaskSet::ALL).then_some(ComputedColumn {
             sink: writer,
             column,
             is_decided,
@@ -62,7 +62,7 @@ pub(super) fn shown_of_computed<'f>(
             writer,
         })
     };
-    let mut open: Vec<Computed<'f>> = all
+    let mut open: Vec<ComputedColumn<'f>> = all
         .iter()
         .flat_map(|sink| {
             sink.facts
@@ -75,7 +75,7 @@ pub(super) fn shown_of_computed<'f>(
         return Vec::new();
     }
     let readers = readers(scenarios, sinks);
-    let mut found = Found::default();
+    let mut found = LeakCollector::default();
     let mut seen = BTreeSet::new();
     while let Some(column) = open.pop() {
         if !seen.insert((
@@ -95,7 +95,7 @@ pub(super) fn shown_of_computed<'f>(
             };
             let contract_of_reader = &entry.binding.contract;
             for field in fields_read(column.sink.facts, column.column, source, contract_of_reader) {
-                let read = Read {
+                let read = ComputedColumnRead {
                     file,
                     facts,
                     source,
@@ -116,7 +116,7 @@ pub(super) fn shown_of_computed<'f>(
                         .labeled
                         .iter()
                         .find(|column| column.name == name)?;
-                    Some(Computed {
+                    Some(ComputedColumn {
                         sink,
                         column: copy,
                         is_decided,
@@ -130,13 +130,13 @@ pub(super) fn shown_of_computed<'f>(
 }
 
 #[derive(Default)]
-struct Found {
+struct LeakCollector {
     diagnostics: Vec<Diagnostic>,
     /// A column that shows several others is reported once.
     reported: BTreeSet<(String, String, String)>,
 }
 
-impl Found {
+impl LeakCollector {
     fn add(&mut self, file: &str, path: &str, what: &str, diagnostic: impl FnOnce() -> Diagnostic) {
         if self
             .reported
@@ -148,22 +148,22 @@ impl Found {
 }
 
 /// A source whose field has the values of a computed column.
-struct Read<'r, 'f> {
+struct ComputedColumnRead<'r, 'f> {
     file: &'r str,
     facts: &'f ScenarioFacts,
     source: &'f EndpointFacts,
-    column: Computed<'f>,
+    column: ComputedColumn<'f>,
     contract: &'r Contract,
     field: &'r Field,
 }
 
-impl<'f> Read<'_, 'f> {
+impl<'f> ComputedColumnRead<'_, 'f> {
     fn name(&self) -> String {
         format!("{}.{}", self.contract.name, self.field.name)
     }
 
     /// Reports outputs whose rows show something about the column, but that do not contain it.
-    fn rows(&self, contract: &dyn Fn(&str) -> Option<ContractEntry>, found: &mut Found) {
+    fn rows(&self, contract: &dyn Fn(&str) -> Option<ContractEntry>, found: &mut LeakCollector) {
         let name = self.name();
         let shows = |rows: &SinkRows| {
             rows.sources.contains(&self.source.view) && !rows.held.contains_key(&name)
@@ -207,7 +207,7 @@ impl<'f> Read<'_, 'f> {
     }
 
     /// Reports masks that do not hide the form in which the values were written.
-    fn masks(&self, found: &mut Found) {
+    fn masks(&self, found: &mut LeakCollector) {
         for sink in &self.facts.sinks {
             let read = sink.masked.iter().filter(|masked| {
                 masked.source == self.source.view && masked.field == self.field.name
@@ -227,7 +227,7 @@ impl<'f> Read<'_, 'f> {
 
     /// Reports columns that show where the computed one has a value. Returns those that have its labels, and whether sensitive values decide
     /// which of their cells are null.
-    fn cells(&self, found: &mut Found) -> Vec<(&'f EndpointFacts, &'f str, bool)> {
+    fn cells(&self, found: &mut LeakCollector) -> Vec<(&'f EndpointFacts, &'f str, bool)> {
         let mut copies = Vec::new();
         for sink in &self.facts.sinks {
             for shown in sink.presences.iter().filter(|shown| self.is_of(&shown.of)) {
@@ -269,7 +269,7 @@ impl<'f> Read<'_, 'f> {
 
     /// What sets rows aside according to the contract of the source, but not according to that of the sink.
     fn new_rule(&self, contract: &dyn Fn(&str) -> Option<ContractEntry>) -> Option<String> {
-        let Computed {
+        let ComputedColumn {
             sink,
             column,
             is_decided,
@@ -303,7 +303,7 @@ impl<'f> Read<'_, 'f> {
 
 /// The sources that read each sink, with the positions of their scenarios.
 pub(super) fn readers<'f>(
-    scenarios: &Scenarios<'f>,
+    scenarios: &WorkspaceScenarios<'f>,
     sinks: &LabeledSinks<'_>,
 ) -> BTreeMap<usize, Vec<(usize, &'f EndpointFacts)>> {
     let mut readers: BTreeMap<usize, Vec<(usize, &EndpointFacts)>> = BTreeMap::new();

@@ -2,8 +2,8 @@
 
 use super::ContractEntry;
 use super::column::{TracedColumn, find, names};
-use super::ctx::Ctx;
-use super::labels::Labels;
+use super::ctx::CheckContext;
+use super::labels::PrivacyLabels;
 use super::resolve::is_interchangeable;
 use super::sources::is_never_null;
 use runi_model::contract::Field;
@@ -20,7 +20,12 @@ pub(crate) fn field_place(entry: &ContractEntry, field: &str) -> Place {
 }
 
 /// Reports missing columns and wrong types.
-fn check_schema(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: &ContractEntry, place: &Place) {
+fn check_schema(
+    ctx: &CheckContext<'_>,
+    cols: &[TracedColumn],
+    entry: &ContractEntry,
+    place: &Place,
+) {
     let contract = &entry.binding.contract;
     for field in &contract.fields {
         let declared = || field_place(entry, &field.name);
@@ -47,7 +52,7 @@ fn check_schema(ctx: &Ctx<'_>, cols: &[TracedColumn], entry: &ContractEntry, pla
     }
 }
 
-fn has_type_of(ctx: &Ctx<'_>, found: &DataType, field: &Field) -> bool {
+fn has_type_of(ctx: &CheckContext<'_>, found: &DataType, field: &Field) -> bool {
     is_interchangeable(found, &field.ty)
         || *found == DataType::Null
         || ctx.engine.widens(found, &field.ty)
@@ -55,7 +60,7 @@ fn has_type_of(ctx: &Ctx<'_>, found: &DataType, field: &Field) -> bool {
 
 /// Checks the columns of a sink: each exists, has the right type, and is not null where the contract requires a value.
 pub(crate) fn check_sink_columns(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     cols: &[TracedColumn],
     entry: &ContractEntry,
     place: &Place,
@@ -82,7 +87,7 @@ pub(crate) fn check_sink_columns(
 
 /// Applies `@contract` of a step. Invalid rows are quarantined, so later steps can rely on required columns.
 pub(crate) fn apply_step_contract(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     cols: &mut [TracedColumn],
     entry: &ContractEntry,
     place: &Place,
@@ -106,10 +111,10 @@ pub(crate) fn apply_step_contract(
         if sources.is_empty() {
             sources.push("");
         }
-        let mut labels = Labels::default();
+        let mut labels = PrivacyLabels::default();
         sources
             .into_iter()
-            .for_each(|source| labels.merge(&Labels::of_field(entry, field, source)));
+            .for_each(|source| labels.merge(&PrivacyLabels::of_field(entry, field, source)));
         if !labels.is_empty() {
             col.value.merge(&labels);
         }

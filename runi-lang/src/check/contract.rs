@@ -1,11 +1,11 @@
 //! Checks a contract on its own: its names, rules, defaults, masks and references.
 
-use super::api::Lookup;
-use super::ctx::{Ctx, sql_error};
+use super::api::WorkspaceLookup;
+use super::ctx::{CheckContext, sql_error};
 use super::generalise::check_rounding;
 use super::literal;
 use super::resolve::is_interchangeable;
-use crate::ast::{ContractFile, Sql};
+use crate::ast::{ContractFile, SpannedSql};
 use runi_model::compatibility::rules;
 use runi_model::contract::{Contract, FORMATS, Field, Key, Mask, ValueRange};
 use runi_model::diagnostic::{Diagnostic, Place};
@@ -22,10 +22,10 @@ use std::collections::BTreeSet;
 pub fn check_contract(
     path: &str,
     file: &ContractFile,
-    lookup: &dyn Lookup,
+    lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
 ) -> Vec<Diagnostic> {
-    let ctx = Ctx::new(path, lookup, engine);
+    let ctx = CheckContext::new(path, lookup, engine);
     for contract in &file.contracts {
         let checker = ContractChecker {
             ctx: &ctx,
@@ -45,7 +45,7 @@ pub fn check_contract(
 }
 
 struct ContractChecker<'c, 'a> {
-    ctx: &'c Ctx<'a>,
+    ctx: &'c CheckContext<'a>,
     file: &'c ContractFile,
     contract: &'c Contract,
 }
@@ -354,7 +354,7 @@ impl ContractChecker<'_, '_> {
             let place = self.place(&format!("rule/{i}/sql"));
             match place.text_range() {
                 Some(range) => {
-                    let sql = Sql {
+                    let sql = SpannedSql {
                         text: rule.sql.clone(),
                         range,
                     };

@@ -2,8 +2,8 @@
 
 use super::interval::{BOUNDS, of_tests};
 use super::location::interpolate;
-use super::{ContractEntry, Lookup};
-use crate::ast::{Args, Scenario, Sql};
+use super::{ContractEntry, WorkspaceLookup};
+use crate::ast::{ScenarioDef, SpannedSql, TagArgs};
 use crate::workspace::plugin;
 use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
 use runi_model::diagnostics::{names, types};
@@ -16,10 +16,10 @@ use runi_model::types::DataType;
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
-pub(crate) struct Ctx<'a> {
+pub(crate) struct CheckContext<'a> {
     /// The current file.
     pub(crate) path: &'a str,
-    pub(crate) lookup: &'a dyn Lookup,
+    pub(crate) lookup: &'a dyn WorkspaceLookup,
     pub(crate) engine: &'a dyn SqlEngine,
     diagnostics: RefCell<Vec<Diagnostic>>,
     /// The current scenario: the index of its first diagnostic, and whether parts of it could not be parsed.
@@ -30,8 +30,12 @@ pub(crate) struct Ctx<'a> {
     pub(super) is_stream: Cell<bool>,
 }
 
-impl<'a> Ctx<'a> {
-    pub(crate) fn new(path: &'a str, lookup: &'a dyn Lookup, engine: &'a dyn SqlEngine) -> Self {
+impl<'a> CheckContext<'a> {
+    pub(crate) fn new(
+        path: &'a str,
+        lookup: &'a dyn WorkspaceLookup,
+        engine: &'a dyn SqlEngine,
+    ) -> Self {
         Self {
             path,
             lookup,
@@ -44,11 +48,11 @@ impl<'a> Ctx<'a> {
     }
 
     /// A context for the file `path` with its own diagnostics, for checks whose problems are not reported.
-    pub(crate) fn muted<'b>(&self, path: &'b str) -> Ctx<'b>
+    pub(crate) fn muted<'b>(&self, path: &'b str) -> CheckContext<'b>
     where
         'a: 'b,
     {
-        Ctx::new(path, self.lookup, self.engine)
+        CheckContext::new(path, self.lookup, self.engine)
     }
 
     pub(crate) fn place(&self, range: TextRange) -> Place {
@@ -56,7 +60,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// Starts a scenario. In a damaged one, an unknown name may be defined in the part that could not be parsed.
-    pub(crate) fn begin_scenario(&self, scenario: &Scenario) {
+    pub(crate) fn begin_scenario(&self, scenario: &ScenarioDef) {
         self.scenario
             .set((self.diagnostics.borrow().len(), scenario.damaged));
         self.is_stream.set(false);
@@ -125,7 +129,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// The contract that `contract=` of a source or a sink names. An unknown one is not reported.
-    pub(crate) fn contract_of(&self, args: &Args) -> Option<ContractEntry> {
+    pub(crate) fn contract_of(&self, args: &TagArgs) -> Option<ContractEntry> {
         self.lookup.contract(args.text("contract")?)
     }
 
@@ -148,9 +152,9 @@ impl<'a> Ctx<'a> {
     }
 
     /// The variables of the environment that the SQL of a scenario reads, and the functions of plugins that it calls.
-    pub(crate) fn variables(&self, scenario: &Scenario) -> Bindings {
+    pub(crate) fn variables(&self, scenario: &ScenarioDef) -> Bindings {
         let vars = &self.lookup.environment().vars;
-        let reads = |sql: &Sql, name: &str| {
+        let reads = |sql: &SpannedSql, name: &str| {
             let mut parts = sql
                 .text
                 .split('$')
@@ -172,7 +176,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// The functions and steps of plugins that these texts call.
-    pub(crate) fn functions<'s>(&self, texts: impl Iterator<Item = &'s Sql>) -> Bindings {
+    pub(crate) fn functions<'s>(&self, texts: impl Iterator<Item = &'s SpannedSql>) -> Bindings {
         plugin::called_in(
             &self.lookup.environment().plugins,
             texts.map(|sql| sql.text.as_str()),
@@ -180,7 +184,12 @@ impl<'a> Ctx<'a> {
     }
 
     /// Types an expression and reports its errors.
-    pub(crate) fn expr(&self, sql: &Sql, input: &Schema, bindings: &Bindings) -> Option<TypedExpr> {
+    pub(crate) fn expr(
+        &self,
+        sql: &SpannedSql,
+        input: &Schema,
+        bindings: &Bindings,
+    ) -> Option<TypedExpr> {
         let typed = self
             .engine
             .expr(&sql.text, input, bindings)
@@ -194,7 +203,7 @@ impl<'a> Ctx<'a> {
     /// Types a condition and reports its errors. `what` names the condition if it is not boolean, such as ``a `@then` ``.
     pub(crate) fn condition(
         &self,
-        sql: &Sql,
+        sql: &SpannedSql,
         input: &Schema,
         bindings: &Bindings,
         what: &str,
@@ -212,7 +221,7 @@ impl<'a> Ctx<'a> {
     /// Types a `select` and reports its errors. `is_later_step` returns whether a later step has the given name.
     pub(crate) fn query(
         &self,
-        sql: &Sql,
+        sql: &SpannedSql,
         views: &[(String, Schema)],
         bindings: &Bindings,
         is_later_step: &dyn Fn(&str) -> bool,
@@ -233,7 +242,7 @@ impl<'a> Ctx<'a> {
     }
 
     /// Warns about comparisons that are never true, such as of an enum with a value that it does not have.
-    fn impossible_comparisons(&self, sql: &Sql, found: &[ImpossibleComparison]) {
+    fn impossible_comparisons(&self, sql: &SpannedSql, found: &[ImpossibleComparison]) {
         for comparison in found {
             let place = self.place(range_in_file(sql, comparison.range.as_ref()));
             self.emit(types::impossible_comparison(
@@ -247,7 +256,7 @@ impl<'a> Ctx<'a> {
 
     pub(crate) fn sql_errors(
         &self,
-        sql: &Sql,
+        sql: &SpannedSql,
         errors: &[SqlError],
         is_later_step: &dyn Fn(&str) -> bool,
     ) {
@@ -273,7 +282,7 @@ impl<'a> Ctx<'a> {
 }
 
 /// Maps a range in the SQL to the file. Without a range, returns that of the whole SQL.
-fn range_in_file(sql: &Sql, range: Option<&Range<usize>>) -> TextRange {
+fn range_in_file(sql: &SpannedSql, range: Option<&Range<usize>>) -> TextRange {
     let length = u32::from(sql.range.len());
     let part = range.and_then(|range| {
         let start = u32::try_from(range.start).ok()?.min(length);

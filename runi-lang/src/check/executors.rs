@@ -1,13 +1,13 @@
 //! Checks `@resources(executors=…)`.
 
-use super::ctx::Ctx;
+use super::ctx::CheckContext;
 use crate::ast::StepUse;
 use runi_model::diagnostics::cluster::unused_executors;
 use runi_model::diagnostics::syntax::misplaced_tag;
 use runi_model::ir::NodeKind;
 
 /// Warns that a `select` is not distributed, and rejects `executors=` on any other step.
-pub(super) fn check(ctx: &Ctx<'_>, step: &StepUse, kind: &NodeKind) {
+pub(super) fn check(ctx: &CheckContext<'_>, step: &StepUse, kind: &NodeKind) {
     let Some(resources) = &step.resources else {
         return;
     };

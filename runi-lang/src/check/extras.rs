@@ -1,16 +1,16 @@
 //! The parts of a scenario beside the data flow: thresholds, assertions, alerts, goldens, examples, and names in the prose.
 
 use super::api::{EndpointFacts, GoldenInput, RequirementKind};
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column::{TracedColumn, find, names, schema};
 use super::golden_mode;
 use super::interval::of_tests;
 use super::labeled::RAW_RECORD;
 use super::location::{check_writable, normalize_path};
 use super::rows::condition;
-use super::scenario::{ScenarioChecker, View};
+use super::scenario::{ScenarioChecker, ScenarioView};
 use super::sinks::CheckedSinks;
-use crate::ast::{Alert, Golden, NarrationWord, Spanned, Table};
+use crate::ast::{AlertTag, ExampleTable, GoldenTag, NarrationWord, Spanned};
 use runi_model::diagnostics::names::{
     bad_argument, unknown_alert_target, unknown_column, unknown_sink, unknown_view,
 };
@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 
 /// The parts of a pipeline except nodes and sinks.
 #[derive(Default)]
-pub(crate) struct Extras {
+pub(crate) struct PipelineExtras {
     pub(crate) quality: Vec<QualityNode>,
     pub(crate) asserts: Vec<AssertNode>,
     pub(crate) alerts: Vec<AlertNode>,
@@ -38,9 +38,9 @@ pub(crate) struct Extras {
 pub(crate) fn check_extras(
     checker: &mut ScenarioChecker<'_, '_>,
     sinks: &mut CheckedSinks,
-) -> Extras {
+) -> PipelineExtras {
     let scenario = checker.scenario;
-    let extras = Extras {
+    let extras = PipelineExtras {
         quality: quality(checker),
         asserts: asserts(checker),
         alerts: scenario
@@ -126,7 +126,7 @@ fn asserts(checker: &ScenarioChecker<'_, '_>) -> Vec<AssertNode> {
     nodes
 }
 
-fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &Alert) -> Option<AlertNode> {
+fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &AlertTag) -> Option<AlertNode> {
     let ctx = checker.ctx;
     let environment = ctx.lookup.environment();
     let place = ctx.place(alert.to.range);
@@ -168,7 +168,7 @@ fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &Alert) -> Option<AlertNo
 
 fn golden(
     checker: &mut ScenarioChecker<'_, '_>,
-    golden: &Golden,
+    golden: &GoldenTag,
     sinks: &mut CheckedSinks,
 ) -> Option<GoldenNode> {
     let ctx = checker.ctx;
@@ -271,7 +271,7 @@ fn golden(
 /// of a quarantine. `inputs` are the sources whose rows come from a file of the test.
 fn check_golden_leak(
     checker: &mut ScenarioChecker<'_, '_>,
-    golden: &Golden,
+    golden: &GoldenTag,
     sinks: &CheckedSinks,
     sink: &str,
     inputs: &[(String, String)],
@@ -352,7 +352,7 @@ fn check_golden_leak(
 }
 
 /// What chose the rows of a sink or of `invalid`, or those that the metrics count.
-fn rows_of(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, sink: &str) -> Choices {
+fn rows_of(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, sink: &str) -> RowChoices {
     match sinks.sinks.iter().find(|other| other.name == sink) {
         Some(sink) => sink.choices.clone(),
         None if sink == METRICS => golden_mode::counted_rows(checker, sinks),
@@ -415,7 +415,7 @@ fn check_examples(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
     }
 }
 
-fn check_table_header(checker: &ScenarioChecker<'_, '_>, table: &Table, known: &[String]) {
+fn check_table_header(checker: &ScenarioChecker<'_, '_>, table: &ExampleTable, known: &[String]) {
     for column in table
         .header
         .iter()
@@ -494,7 +494,7 @@ fn first_part(name: &str) -> &str {
 }
 
 /// Whether the name is `column` or `view.column`, or a part of a struct column.
-fn is_column(view: &View, name: &str) -> bool {
+fn is_column(view: &ScenarioView, name: &str) -> bool {
     let in_view = name
         .strip_prefix(view.name.as_str())
         .and_then(|rest| rest.strip_prefix('.'));
@@ -536,7 +536,7 @@ fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<S
     if text.len() > MAX_LINE || !has_operator(text) {
         return None;
     }
-    let is_valid = |condition: &str, view: &View| {
+    let is_valid = |condition: &str, view: &ScenarioView| {
         let typed = checker
             .ctx
             .engine

@@ -1,16 +1,16 @@
 //! Checks the scenarios and reusable steps of a feature file, and builds its pipelines.
 
-use super::api::{Checked, EndpointFacts, Lookup, ScenarioFacts};
-use super::ctx::Ctx;
+use super::api::{CheckedFeature, EndpointFacts, ScenarioFacts, WorkspaceLookup};
+use super::ctx::CheckContext;
 use super::extras::check_extras;
 use super::flow::StepFlows;
 use super::interval::of_any_interval;
 use super::labeled::{LabeledColumn, columns_of_raw_records, columns_of_sink, columns_of_source};
-use super::location::{Endpoint, Mode};
+use super::location::{ResolvedEndpoint, SinkMode};
 use super::reusable::check_steps;
 use super::scenario::ScenarioChecker;
 use super::sinks::{CheckedSink, check_sinks};
-use crate::ast::{Args, FeatureFile, SinkRoute};
+use crate::ast::{FeatureFile, SinkRoute, TagArgs};
 use runi_model::document::DocumentVersion;
 use runi_model::ir::{Csv, Pipeline};
 use runi_model::sql::SqlEngine;
@@ -21,11 +21,11 @@ use std::collections::BTreeSet;
 pub fn check_feature(
     path: &str,
     file: &FeatureFile,
-    lookup: &dyn Lookup,
+    lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
-) -> Checked {
-    let ctx = Ctx::new(path, lookup, engine);
-    let mut checked = Checked::default();
+) -> CheckedFeature {
+    let ctx = CheckContext::new(path, lookup, engine);
+    let mut checked = CheckedFeature::default();
     check_steps(&ctx, file);
     for scenario in &file.scenarios {
         let errors_before = ctx.error_count();
@@ -107,10 +107,10 @@ pub fn check_feature(
 pub fn step_flows(
     path: &str,
     file: &FeatureFile,
-    lookup: &dyn Lookup,
+    lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
 ) -> Vec<StepFlows> {
-    let ctx = Ctx::new(path, lookup, engine);
+    let ctx = CheckContext::new(path, lookup, engine);
     file.steps
         .iter()
         .map(|def| StepFlows::of(&ctx, def))
@@ -140,8 +140,8 @@ fn raw_columns(checker: &ScenarioChecker<'_, '_>) -> Option<Vec<LabeledColumn>> 
 
 /// The facts that sources and sinks have in common. `None` for an endpoint with errors.
 fn endpoint_facts(
-    args: &Args,
-    endpoint: &Endpoint,
+    args: &TagArgs,
+    endpoint: &ResolvedEndpoint,
     labeled: Vec<LabeledColumn>,
 ) -> Option<EndpointFacts> {
     let location = endpoint.location.as_ref()?;
@@ -152,7 +152,7 @@ fn endpoint_facts(
             .format
             .nulls()
             .is_some_and(|nulls| nulls != Csv::default().nulls),
-        keeps_rows: endpoint.mode != Mode::Overwrite,
+        keeps_rows: endpoint.mode != SinkMode::Overwrite,
         contract: args.text("contract").map(str::to_owned),
         labeled,
         table: endpoint.table.clone(),
@@ -168,13 +168,13 @@ fn endpoint_facts(
 pub fn build_pipelines(
     path: &str,
     file: &FeatureFile,
-    lookup: &dyn Lookup,
+    lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
     line_of: &dyn Fn(u32) -> u32,
 ) -> Vec<Pipeline> {
     let mut pipelines = Vec::new();
     for scenario in &file.scenarios {
-        let ctx = Ctx::new(path, lookup, engine);
+        let ctx = CheckContext::new(path, lookup, engine);
         let mut checker = ScenarioChecker::run(&ctx, file, scenario, true, line_of);
         let mut sinks = check_sinks(&mut checker);
         let extras = check_extras(&mut checker, &mut sinks);

@@ -10,7 +10,7 @@ pub(super) fn fold_case(path: &str) -> String {
 
 /// A part of a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Token {
+enum GlobToken {
     Char(char),
     /// `?` or `[…]`: any character except `/`.
     AnyChar,
@@ -20,7 +20,7 @@ enum Token {
     DoubleStar,
 }
 
-impl Token {
+impl GlobToken {
     fn repeats(self) -> bool {
         matches!(self, Self::Star | Self::DoubleStar)
     }
@@ -40,7 +40,7 @@ impl Token {
 #[derive(Debug, Clone)]
 pub(super) struct FileSet {
     /// One pattern per alternative.
-    patterns: Vec<Vec<Token>>,
+    patterns: Vec<Vec<GlobToken>>,
     /// For a directory or partitions: only files with an extension of this format count.
     format: Option<RecordFormat>,
     /// The path, if it is not a pattern.
@@ -51,7 +51,7 @@ impl FileSet {
     pub(super) fn path(path: &str) -> Self {
         let path = fold_case(path);
         Self {
-            patterns: vec![path.chars().map(Token::Char).collect()],
+            patterns: vec![path.chars().map(GlobToken::Char).collect()],
             format: None,
             path: Some(path),
         }
@@ -61,8 +61,8 @@ impl FileSet {
     pub(super) fn directory(path: &str, format: RecordFormat) -> Self {
         let pattern = directory_prefix(&fold_case(path))
             .chars()
-            .map(Token::Char)
-            .chain([Token::DoubleStar])
+            .map(GlobToken::Char)
+            .chain([GlobToken::DoubleStar])
             .collect();
         Self {
             patterns: vec![pattern],
@@ -114,13 +114,13 @@ impl FileSet {
     }
 }
 
-fn tokens(pattern: &str) -> Vec<Token> {
+fn tokens(pattern: &str) -> Vec<GlobToken> {
     let mut tokens = Vec::new();
     let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
         if c == '{' {
             // `alternatives` reached its limit and left these braces: let them match anything.
-            tokens.push(Token::DoubleStar);
+            tokens.push(GlobToken::DoubleStar);
             break;
         }
         tokens.push(match c {
@@ -128,26 +128,26 @@ fn tokens(pattern: &str) -> Vec<Token> {
                 while chars.next_if_eq(&'*').is_some() {}
                 // `a/**/b` also matches `a/b`.
                 chars.next_if_eq(&'/');
-                Token::DoubleStar
+                GlobToken::DoubleStar
             }
-            '*' => Token::Star,
-            '?' => Token::AnyChar,
+            '*' => GlobToken::Star,
+            '?' => GlobToken::AnyChar,
             '[' => {
                 // A `]` at the start of a class belongs to it.
                 chars.next_if(|c| matches!(c, '!' | '^'));
                 chars.next_if_eq(&']');
                 while chars.next().is_some_and(|c| c != ']') {}
-                Token::AnyChar
+                GlobToken::AnyChar
             }
-            '\\' => Token::Char(chars.next().unwrap_or(c)),
-            c => Token::Char(c),
+            '\\' => GlobToken::Char(chars.next().unwrap_or(c)),
+            c => GlobToken::Char(c),
         });
     }
     tokens
 }
 
 /// Whether any text matches both patterns. Searches the pairs of positions that a common text can reach.
-fn intersect(a: &[Token], b: &[Token]) -> bool {
+fn intersect(a: &[GlobToken], b: &[GlobToken]) -> bool {
     let width = b.len() + 1;
     let mut visited = vec![false; (a.len() + 1) * width];
     let mut queue = vec![(0, 0)];

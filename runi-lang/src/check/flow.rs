@@ -2,8 +2,8 @@
 //! does not change it affects only the file of the step.
 
 use super::column::{TracedColumn, find, less_certain};
-use super::ctx::Ctx;
-use super::labels::{Labels, SensitiveField};
+use super::ctx::CheckContext;
+use super::labels::{PrivacyLabels, SensitiveField};
 use super::query::{select, type_select};
 use super::reusable::placeholders;
 use super::rows::type_rows;
@@ -22,7 +22,7 @@ pub struct StepFlows {
 }
 
 impl StepFlows {
-    pub(crate) fn of(ctx: &Ctx<'_>, def: &StepDef) -> Self {
+    pub(crate) fn of(ctx: &CheckContext<'_>, def: &StepDef) -> Self {
         Self {
             flows: OnFail::ALL.map(|on_fail| StepFlow::of(ctx, def, on_fail)),
         }
@@ -55,7 +55,7 @@ pub(crate) struct ColumnFlow {
 
 impl StepFlow {
     /// `None` if the body has errors.
-    pub(crate) fn of(ctx: &Ctx<'_>, def: &StepDef, on_fail: OnFail) -> Option<Self> {
+    pub(crate) fn of(ctx: &CheckContext<'_>, def: &StepDef, on_fail: OnFail) -> Option<Self> {
         let ctx = ctx.muted(ctx.path);
         let mut passed = placeholders(&ctx, def, true)?;
         label(&mut passed.input, "");
@@ -104,8 +104,8 @@ impl StepFlow {
     }
 
     /// The labels of what decides which rows there are.
-    pub(crate) fn rows(&self, passed: &Passed<'_>) -> Labels {
-        let mut labels = Labels::default();
+    pub(crate) fn rows(&self, passed: &StepArguments<'_>) -> PrivacyLabels {
+        let mut labels = PrivacyLabels::default();
         for (source, how) in &self.rows {
             passed
                 .column(source)
@@ -123,13 +123,13 @@ fn label(cols: &mut [TracedColumn], view: &str) {
             view: view.to_owned(),
             column: col.column.name.clone(),
         };
-        *col = TracedColumn::of_source(col.column.clone(), Labels::of_placeholder(&source));
+        *col = TracedColumn::of_source(col.column.clone(), PrivacyLabels::of_placeholder(&source));
         col.origins.insert(source, Dependence::IDENTITY);
     }
 }
 
 /// The placeholders with these labels.
-fn reads(labels: &Labels) -> impl Iterator<Item = (ColumnRef, Dependence)> {
+fn reads(labels: &PrivacyLabels) -> impl Iterator<Item = (ColumnRef, Dependence)> {
     let source = |field: &SensitiveField| ColumnRef {
         view: field.view.clone(),
         column: field.name.clone(),
@@ -170,7 +170,7 @@ impl ColumnFlow {
     }
 
     /// The output column of a use of the step.
-    pub(crate) fn apply(&self, column: Column, passed: &Passed<'_>) -> TracedColumn {
+    pub(crate) fn apply(&self, column: Column, passed: &StepArguments<'_>) -> TracedColumn {
         let mut col = TracedColumn::new(column);
         for (source, how) in &self.from {
             passed
@@ -190,13 +190,13 @@ impl ColumnFlow {
 }
 
 /// What a use of a step passes to it.
-pub(crate) struct Passed<'a> {
+pub(crate) struct StepArguments<'a> {
     pub(crate) input: &'a [TracedColumn],
     pub(crate) views: &'a [(String, Vec<TracedColumn>)],
     pub(crate) bindings: &'a Bindings,
 }
 
-impl<'a> Passed<'a> {
+impl<'a> StepArguments<'a> {
     fn column(&self, source: &ColumnRef) -> Option<&'a TracedColumn> {
         let bound = |name: &str| {
             self.bindings

@@ -4,7 +4,7 @@
 //! it has once added. This holds only if each row is processed on its own, and if their order is kept.
 
 use super::column::find;
-use super::location::{Endpoint, Mode};
+use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSink;
 use runi_model::contract::Duplicates;
@@ -13,7 +13,7 @@ use runi_model::diagnostics::changes::cannot_follow;
 use runi_model::ir::{DELETED_FIELD, Format, NodeKind, Route, RowAction, RowsNode};
 use runi_model::types::DataType;
 
-fn is_followed(source: &Endpoint) -> bool {
+fn is_followed(source: &ResolvedEndpoint) -> bool {
     source.is_stream
         && source
             .location
@@ -192,7 +192,7 @@ fn problems(
                 format!("a step drops or changes `{DELETED_FIELD}`"),
                 "leave it as it is; `keep where` removes other rows".to_owned(),
             )
-        } else if checked.endpoint.mode != Mode::Merge
+        } else if checked.endpoint.mode != SinkMode::Merge
             || sink.args.text("delete").map(str::trim) != Some(DELETED_FIELD)
         {
             (

@@ -1,11 +1,11 @@
 //! The arguments of `@golden` that say how rows are compared, and what a table has before the run.
 
 use super::api::{EndpointFacts, GoldenInput, RequirementKind};
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::location::normalize_path;
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSinks;
-use crate::ast::{ArgValue, Golden, Spanned};
+use crate::ast::{ArgValue, GoldenTag, Spanned};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::{bad_argument, unknown_column};
 use runi_model::ir::{Format, GoldenMode, Location, Route, SinkColumn, SinkNode, Tolerance};
@@ -35,7 +35,7 @@ fn is_of_run(sinks: &CheckedSinks, name: &str) -> bool {
 /// The value of an argument, unless a source has its name.
 fn setting<'g>(
     checker: &ScenarioChecker<'_, '_>,
-    golden: &'g Golden,
+    golden: &'g GoldenTag,
     name: &str,
 ) -> Option<&'g Spanned<ArgValue>> {
     golden
@@ -46,7 +46,7 @@ fn setting<'g>(
 
 pub(super) fn mode(
     checker: &ScenarioChecker<'_, '_>,
-    golden: &Golden,
+    golden: &GoldenTag,
     sinks: &CheckedSinks,
     sink: &str,
 ) -> GoldenMode {
@@ -220,7 +220,7 @@ fn add_tolerances(
 /// The path of `before=`. `in_tests` fills in the interval.
 pub(super) fn before(
     checker: &mut ScenarioChecker<'_, '_>,
-    golden: &Golden,
+    golden: &GoldenTag,
     sinks: &CheckedSinks,
     sink: &str,
     in_tests: &dyn Fn(String) -> String,
@@ -263,7 +263,7 @@ pub(super) fn before(
 }
 
 /// What chose the rows of any stage. The metrics count them all.
-pub(super) fn counted_rows(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) -> Choices {
+pub(super) fn counted_rows(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) -> RowChoices {
     let mut rows = checker.quarantined.clone();
     checker.views.iter().for_each(|view| rows.merge(&view.rows));
     sinks

@@ -10,7 +10,7 @@ use super::rows::type_rows;
 use super::scenario::ScenarioChecker;
 use super::step_entry;
 use super::steps::{actions_node, rows_node};
-use crate::ast::{Sql, StepDef};
+use crate::ast::{SpannedSql, StepDef};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::ir::{NodeId, NodeKind, QueryNode, RowAction};
@@ -79,7 +79,7 @@ impl<'w> ScenarioChecker<'w, '_> {
         &mut self,
         entry: &StepEntry,
         def: &StepDef,
-        sql: &Sql,
+        sql: &SpannedSql,
         applied: &AppliedSignature,
         input: usize,
         on_fail: OnFail,

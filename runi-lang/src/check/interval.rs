@@ -1,12 +1,12 @@
 //! Scenarios that work by hour, day or month. Their paths and values are complete only when they run.
 
 use super::column::{TracedColumn, find};
-use super::ctx::Ctx;
-use super::location::{Endpoint, Mode};
+use super::ctx::CheckContext;
+use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
-use super::since::Since;
-use crate::ast::Scenario;
-use crate::ast::Sql;
+use super::since::SinceArgument;
+use crate::ast::ScenarioDef;
+use crate::ast::SpannedSql;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::connector_argument;
 use runi_model::diagnostics::sinks::{
@@ -21,7 +21,7 @@ use runi_model::types::DataType;
 pub(crate) const BOUNDS: [&str; 2] = ["start", "end"];
 
 /// The interval of a scenario in tests: the first one of 2026.
-pub(crate) fn of_tests(scenario: &Scenario) -> Option<Interval> {
+pub(crate) fn of_tests(scenario: &ScenarioDef) -> Option<Interval> {
     scenario
         .interval
         .as_ref()
@@ -38,16 +38,16 @@ pub(crate) fn of_any_interval(path: &str) -> String {
 /// Reports a sink that would replace the rows of the interval before, or those that were read before.
 pub(crate) fn check_kept_rows(
     checker: &ScenarioChecker<'_, '_>,
-    endpoint: &Endpoint,
+    endpoint: &ResolvedEndpoint,
     place: &Place,
 ) {
     // A new file can have a whole day, but new rows are only a part of it.
     let has_new_rows = checker
         .endpoints
         .iter()
-        .any(|source| matches!(source.since, Some(Since::Column(_))));
+        .any(|source| matches!(source.since, Some(SinceArgument::Column(_))));
     let replaces =
-        endpoint.mode == Mode::Overwrite || endpoint.mode == Mode::Replace && has_new_rows;
+        endpoint.mode == SinkMode::Overwrite || endpoint.mode == SinkMode::Replace && has_new_rows;
     let Some(location) = &endpoint.location else {
         return;
     };
@@ -88,7 +88,7 @@ pub(crate) fn check_kept_rows(
 /// Warns of `mode=replace` by columns whose values several intervals have in common.
 pub(crate) fn check_replaced(
     checker: &ScenarioChecker<'_, '_>,
-    endpoint: &Endpoint,
+    endpoint: &ResolvedEndpoint,
     by: &[String],
     cols: &[TracedColumn],
     place: &Place,
@@ -116,7 +116,7 @@ pub(crate) fn check_replaced(
         && by
             .iter()
             .all(|name| find(cols, name).is_some_and(|col| !may_have_interval(col)));
-    if endpoint.mode == Mode::Replace
+    if endpoint.mode == SinkMode::Replace
         && is_shared
         && of_any_interval(&location.path) == location.path
     {
@@ -127,7 +127,7 @@ pub(crate) fn check_replaced(
 }
 
 /// Reports a source that reads only what is new, although the interval says which rows it has to read.
-pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoint) {
+pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &ResolvedEndpoint) {
     if endpoint.since.is_some() && !endpoint.is_stream && checker.scenario.interval.is_some() {
         let message = "`since=` cannot be combined with `@interval`: a day that runs again has to read its rows again";
         checker.ctx.emit(connector_argument(
@@ -140,8 +140,8 @@ pub(crate) fn check_source(checker: &ScenarioChecker<'_, '_>, endpoint: &Endpoin
 
 /// Reports a comparison of `$start` or `$end`, if they are dates, with one of these columns that has another zone than UTC.
 pub(crate) fn check_zones<'c>(
-    ctx: &Ctx<'_>,
-    sql: &Sql,
+    ctx: &CheckContext<'_>,
+    sql: &SpannedSql,
     columns: impl Iterator<Item = &'c Column>,
     bindings: &Bindings,
 ) {

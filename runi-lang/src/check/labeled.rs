@@ -4,10 +4,10 @@
 //! lower case on a file system that ignores case. The labels have to be found through all of them.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
-use super::column_match::ColumnMatch;
+use super::column_match::SourceColumnMatch;
 use super::file_set::{FileSet, fold_case};
 use super::glob::{alternatives, directory_prefix};
-use super::labels::{Label, labels_of};
+use super::labels::{PrivacyLabel, labels_of};
 use super::sinks::CheckedSink;
 use globset::GlobSet;
 use runi_model::contract::{Contract, Field};
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const RAW_RECORD: &str = "record";
 
 /// Resolves symbolic links.
-pub trait Links {
+pub trait LinkResolver {
     /// The path without links, relative to the workspace if it is inside. A path that does not exist is returned unchanged.
     fn resolve(&self, path: &str) -> String;
     /// The linked files below a directory, each with its path there and its target. Linked directories are not entered, because
@@ -42,7 +42,7 @@ pub(crate) struct LabeledColumn {
     pub(super) position: Option<usize>,
     /// The contract's field that it has the labels from, such as `Order.email`.
     pub(super) field: String,
-    pub(super) labels: Vec<Label>,
+    pub(super) labels: Vec<PrivacyLabel>,
     /// Whether a sensitive value decides which cells are null.
     pub(super) is_decided: bool,
     /// For a sink, the masks that still hide the values.
@@ -62,11 +62,11 @@ pub(super) struct LabeledEndpoint<'f> {
 }
 
 /// All scenarios of a workspace, each with the path of its feature file.
-pub(super) type Scenarios<'f> = [(&'f str, &'f ScenarioFacts)];
+pub(super) type WorkspaceScenarios<'f> = [(&'f str, &'f ScenarioFacts)];
 
 /// The sources or sinks for which `is_wanted` is true.
 fn endpoints<'f>(
-    scenarios: &Scenarios<'f>,
+    scenarios: &WorkspaceScenarios<'f>,
     of: fn(&'f ScenarioFacts) -> &'f [EndpointFacts],
     is_wanted: fn(&EndpointFacts) -> bool,
 ) -> impl Iterator<Item = LabeledEndpoint<'f>> {
@@ -92,26 +92,26 @@ fn is_labeled(endpoint: &EndpointFacts) -> bool {
 
 /// The sinks that write labeled columns, by path.
 pub(super) struct LabeledSinks<'f> {
-    links: &'f dyn Links,
+    links: &'f dyn LinkResolver,
     by_path: BTreeMap<String, Vec<LabeledEndpoint<'f>>>,
     /// Those that write a file for each interval or partition.
     by_pattern: Vec<(FileSet, LabeledEndpoint<'f>)>,
 }
 
 impl<'f> LabeledSinks<'f> {
-    pub(super) fn new(scenarios: &Scenarios<'f>, links: &'f dyn Links) -> Self {
+    pub(super) fn new(scenarios: &WorkspaceScenarios<'f>, links: &'f dyn LinkResolver) -> Self {
         Self::with(scenarios, links, is_labeled)
     }
 
     /// Also those without labeled columns.
-    pub(super) fn all(scenarios: &Scenarios<'f>, links: &'f dyn Links) -> Self {
+    pub(super) fn all(scenarios: &WorkspaceScenarios<'f>, links: &'f dyn LinkResolver) -> Self {
         Self::with(scenarios, links, |_| true)
     }
 
     /// Only those for which `is_wanted` is true.
     pub(super) fn with(
-        scenarios: &Scenarios<'f>,
-        links: &'f dyn Links,
+        scenarios: &WorkspaceScenarios<'f>,
+        links: &'f dyn LinkResolver,
         is_wanted: fn(&EndpointFacts) -> bool,
     ) -> Self {
         let mut by_path: BTreeMap<String, Vec<LabeledEndpoint<'f>>> = BTreeMap::new();
@@ -266,7 +266,7 @@ impl<'f> LabeledSinks<'f> {
 
 /// The sources with labeled columns. If two sources read the same rows, the labels of one apply to the other.
 pub(super) struct LabeledSources<'f> {
-    links: &'f dyn Links,
+    links: &'f dyn LinkResolver,
     sources: Vec<LabeledEndpoint<'f>>,
     /// Sources that read a single path, by that path.
     by_path: BTreeMap<String, Vec<usize>>,
@@ -275,7 +275,7 @@ pub(super) struct LabeledSources<'f> {
 }
 
 impl<'f> LabeledSources<'f> {
-    pub(super) fn new(scenarios: &Scenarios<'f>, links: &'f dyn Links) -> Self {
+    pub(super) fn new(scenarios: &WorkspaceScenarios<'f>, links: &'f dyn LinkResolver) -> Self {
         let sources: Vec<LabeledEndpoint<'f>> =
             endpoints(scenarios, |scenario| &scenario.sources, is_labeled).collect();
         let mut by_path: BTreeMap<String, Vec<usize>> = BTreeMap::new();
@@ -359,7 +359,7 @@ pub struct SensitiveColumns<'f> {
 
 impl<'f> SensitiveColumns<'f> {
     #[must_use]
-    pub fn new(scenarios: &Scenarios<'f>, links: &'f dyn Links) -> Self {
+    pub fn new(scenarios: &WorkspaceScenarios<'f>, links: &'f dyn LinkResolver) -> Self {
         Self {
             sources: LabeledSources::new(scenarios, links),
             sinks: LabeledSinks::new(scenarios, links),
@@ -394,9 +394,9 @@ impl<'f> SensitiveColumns<'f> {
             .map(|other| other.facts)
         {
             let matching = if other.has_raw_records {
-                ColumnMatch::Unknown
+                SourceColumnMatch::Unknown
             } else {
-                ColumnMatch::of(other.format, sink.format)
+                SourceColumnMatch::of(other.format, sink.format)
             };
             names.extend(
                 other
@@ -411,7 +411,7 @@ impl<'f> SensitiveColumns<'f> {
 }
 
 /// The files that a source may read. Each set comes with its path, or with the directory in which its files are searched.
-fn file_sets(source: &EndpointFacts, links: &dyn Links) -> Vec<(String, FileSet)> {
+fn file_sets(source: &EndpointFacts, links: &dyn LinkResolver) -> Vec<(String, FileSet)> {
     let path = links.resolve(source.files());
     let of_path = |path: &str| (fold_case(path), FileSet::path(path));
     let mut sets = vec![
@@ -437,7 +437,7 @@ fn file_sets(source: &EndpointFacts, links: &dyn Links) -> Vec<(String, FileSet)
 }
 
 /// The directory in which a glob starts, without links, and the glob from there.
-fn resolve_base(pattern: &str, links: &dyn Links) -> (String, String) {
+fn resolve_base(pattern: &str, links: &dyn LinkResolver) -> (String, String) {
     let (base, rest) = match literal_prefix(pattern).rfind('/') {
         Some(end) => pattern.split_at(end),
         None => (".", pattern),
@@ -521,7 +521,7 @@ fn column(
     field: &Field,
     name: &str,
     position: Option<usize>,
-    labels: Vec<Label>,
+    labels: Vec<PrivacyLabel>,
 ) -> LabeledColumn {
     let field = format!("{}.{}", entry.binding.contract.name, field.name);
     LabeledColumn {
@@ -535,7 +535,9 @@ fn column(
 }
 
 /// The labeled fields of a contract with their positions.
-fn labeled_fields(entry: &ContractEntry) -> impl Iterator<Item = (usize, &Field, Vec<Label>)> {
+fn labeled_fields(
+    entry: &ContractEntry,
+) -> impl Iterator<Item = (usize, &Field, Vec<PrivacyLabel>)> {
     let contract = &entry.binding.contract;
     contract
         .fields

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// A reason why a value must not be written unmasked.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Label {
+pub(crate) enum PrivacyLabel {
     /// `@pii(category)`.
     Pii(String),
     /// `@access(role, …)`, sorted.
@@ -20,14 +20,14 @@ pub(crate) enum Label {
     Classified { level: Classification, own: bool },
 }
 
-impl Label {
+impl PrivacyLabel {
     /// Whether it belongs to the field, not to the whole contract.
     pub(crate) fn is_own(&self) -> bool {
         !matches!(self, Self::Classified { own: false, .. })
     }
 }
 
-impl fmt::Display for Label {
+impl fmt::Display for PrivacyLabel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pii(category) => write!(f, "@pii({category})"),
@@ -46,13 +46,13 @@ pub(crate) struct SensitiveField {
     pub(crate) view: String,
     pub(crate) place: Place,
     /// Never empty; sorted.
-    pub(crate) labels: Vec<Label>,
+    pub(crate) labels: Vec<PrivacyLabel>,
 }
 
 impl SensitiveField {
     /// Whether the field itself is sensitive, not only its whole dataset.
     pub(crate) fn is_own(&self) -> bool {
-        self.labels.iter().any(Label::is_own)
+        self.labels.iter().any(PrivacyLabel::is_own)
     }
 
     /// Whether `name` is `field` or `Contract.field` of this field.
@@ -69,7 +69,7 @@ impl SensitiveField {
     fn is_personal(&self) -> bool {
         self.labels
             .iter()
-            .any(|label| matches!(label, Label::Pii(_) | Label::Access(_)))
+            .any(|label| matches!(label, PrivacyLabel::Pii(_) | PrivacyLabel::Access(_)))
     }
 
     /// Whether everybody who may see this field may also see `other`: it has the same category, or if there is none, no other roles.
@@ -78,13 +78,13 @@ impl SensitiveField {
             field
                 .labels
                 .iter()
-                .find(|label| matches!(label, Label::Pii(_)))
+                .find(|label| matches!(label, PrivacyLabel::Pii(_)))
                 .cloned()
         };
         let roles = |field: &Self| {
             let roles = field.labels.iter().find_map(|label| match label {
-                Label::Access(roles) => Some(roles.clone()),
-                Label::Pii(_) | Label::Classified { .. } => None,
+                PrivacyLabel::Access(roles) => Some(roles.clone()),
+                PrivacyLabel::Pii(_) | PrivacyLabel::Classified { .. } => None,
             });
             roles.unwrap_or_default()
         };
@@ -98,7 +98,7 @@ impl SensitiveField {
 
 /// A stage on the way of a sensitive value, from a contract's field to a sink.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stage {
+pub(crate) struct TrailStage {
     pub(crate) place: Place,
     /// What happens here, for a diagnostic.
     pub(crate) description: String,
@@ -108,25 +108,25 @@ pub(crate) struct Stage {
 
 /// The stages that a value passed, as a linked list from the last to the first. Columns share the beginnings of their trails.
 #[derive(Debug, PartialEq, Eq)]
-struct Trail {
-    previous: Option<Arc<Trail>>,
-    stage: Stage,
+struct LineageTrail {
+    previous: Option<Arc<LineageTrail>>,
+    stage: TrailStage,
 }
 
 /// A sensitive field that decides a column or the rows of a relation, with the first way on which it got there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Influencer {
+pub(crate) struct SensitiveInfluence {
     pub(crate) field: Arc<SensitiveField>,
-    trail: Option<Arc<Trail>>,
+    trail: Option<Arc<LineageTrail>>,
 }
 
-impl Influencer {
+impl SensitiveInfluence {
     /// The way of the value, from the contract's field. `label` is the one that a diagnostic is about.
-    pub(crate) fn stages(&self, label: &Label) -> Vec<Stage> {
+    pub(crate) fn stages(&self, label: &PrivacyLabel) -> Vec<TrailStage> {
         let trail = std::iter::successors(self.trail.as_deref(), |trail| trail.previous.as_deref());
-        let mut stages: Vec<Stage> = trail.map(|trail| trail.stage.clone()).collect();
+        let mut stages: Vec<TrailStage> = trail.map(|trail| trail.stage.clone()).collect();
         let SensitiveField { name, place, .. } = &*self.field;
-        stages.push(Stage {
+        stages.push(TrailStage {
             place: place.clone(),
             description: format!("`{name}` is `{label}`"),
             name: name.clone(),
@@ -138,22 +138,22 @@ impl Influencer {
 
 /// The sensitive fields that decide something: the value of a column, its presence, or the rows of a relation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Labels {
+pub(crate) struct PrivacyLabels {
     /// By `Contract.field@view`.
-    fields: BTreeMap<Arc<str>, Influencer>,
+    fields: BTreeMap<Arc<str>, SensitiveInfluence>,
     /// Fields whose presence is public, unless another scenario has computed them.
-    presences: BTreeMap<Arc<str>, Presence>,
+    presences: BTreeMap<Arc<str>, FieldPresence>,
 }
 
 /// A source's field, of which only the presence is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Presence {
+pub(crate) struct FieldPresence {
     pub(crate) field: Arc<SensitiveField>,
     /// Whether an empty text counts as null.
     pub(crate) is_blank: bool,
 }
 
-impl Labels {
+impl PrivacyLabels {
     pub(crate) const NONE: &'static Self = &Self {
         fields: BTreeMap::new(),
         presences: BTreeMap::new(),
@@ -179,7 +179,7 @@ impl Labels {
             labels,
         });
         Self {
-            fields: BTreeMap::from([(key, Influencer { field, trail: None })]),
+            fields: BTreeMap::from([(key, SensitiveInfluence { field, trail: None })]),
             ..Self::default()
         }
     }
@@ -187,7 +187,7 @@ impl Labels {
     /// The label of a column that stands for any column that a reusable step reads.
     pub(crate) fn of_placeholder(source: &ColumnRef) -> Self {
         let key: Arc<str> = format!("{}@{}", source.column, source.view).into();
-        let labels = vec![Label::Pii(key.to_string())];
+        let labels = vec![PrivacyLabel::Pii(key.to_string())];
         let field = SensitiveField {
             name: source.column.clone(),
             view: source.view.clone(),
@@ -197,7 +197,7 @@ impl Labels {
         Self {
             fields: BTreeMap::from([(
                 key,
-                Influencer {
+                SensitiveInfluence {
                     field: Arc::new(field),
                     trail: None,
                 },
@@ -214,7 +214,7 @@ impl Labels {
     }
 
     /// The fields of sources whose presence this shows.
-    pub(crate) fn presences(&self) -> impl Iterator<Item = &Presence> {
+    pub(crate) fn presences(&self) -> impl Iterator<Item = &FieldPresence> {
         self.presences.values()
     }
 
@@ -223,7 +223,7 @@ impl Labels {
         for (key, influencer) in &value.fields {
             self.add_presence(
                 key,
-                &Presence {
+                &FieldPresence {
                     field: Arc::clone(&influencer.field),
                     is_blank,
                 },
@@ -253,7 +253,7 @@ impl Labels {
         }
     }
 
-    fn add_presence(&mut self, key: &Arc<str>, presence: &Presence) {
+    fn add_presence(&mut self, key: &Arc<str>, presence: &FieldPresence) {
         let known = self
             .presences
             .entry(Arc::clone(key))
@@ -261,7 +261,7 @@ impl Labels {
         known.is_blank |= presence.is_blank;
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Influencer> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &SensitiveInfluence> {
         self.fields.values()
     }
 
@@ -290,8 +290,8 @@ impl Labels {
     pub(crate) fn pii_categories(&self) -> BTreeSet<&str> {
         let labels = self.iter().flat_map(|influencer| &influencer.field.labels);
         let categories = labels.filter_map(|label| match label {
-            Label::Pii(category) => Some(category.as_str()),
-            Label::Access(_) | Label::Classified { .. } => None,
+            PrivacyLabel::Pii(category) => Some(category.as_str()),
+            PrivacyLabel::Access(_) | PrivacyLabel::Classified { .. } => None,
         });
         categories.collect()
     }
@@ -312,11 +312,11 @@ impl Labels {
     /// Adds the labels of a column that a condition compares with this one for equality. Classified data does not count, because its keys are
     /// compared with those of other datasets. Neither does a value of a category that this column has anyway.
     pub(crate) fn merge_equal(&mut self, other: &Self) {
-        let is_new = |other: &Influencer| {
+        let is_new = |other: &SensitiveInfluence| {
             other.field.is_personal() && !self.iter().any(|own| own.field.covers(&other.field))
         };
         let fields = other.fields.iter().filter(|(_, other)| is_new(other));
-        let new: Vec<(Arc<str>, Influencer)> = fields
+        let new: Vec<(Arc<str>, SensitiveInfluence)> = fields
             .map(|(key, influencer)| (Arc::clone(key), influencer.clone()))
             .collect();
         self.fields.extend(new);
@@ -331,12 +331,12 @@ impl Labels {
     /// Adds a stage to the way of every field.
     pub(crate) fn add_stage(&mut self, place: &Place, description: &str, name: &str) {
         for influencer in self.fields.values_mut() {
-            let stage = Stage {
+            let stage = TrailStage {
                 place: place.clone(),
                 description: description.to_owned(),
                 name: name.to_owned(),
             };
-            influencer.trail = Some(Arc::new(Trail {
+            influencer.trail = Some(Arc::new(LineageTrail {
                 previous: influencer.trail.take(),
                 stage,
             }));
@@ -345,28 +345,31 @@ impl Labels {
 }
 
 /// Whether a field with these labels is sensitive only because of its dataset, and may be in other datasets with this classification.
-pub(crate) fn is_of_dataset(labels: &[Label], classification: Option<Classification>) -> bool {
-    labels.iter().all(|label| matches!(label, Label::Classified { level, own: false } if classification >= Some(*level)))
+pub(crate) fn is_of_dataset(
+    labels: &[PrivacyLabel],
+    classification: Option<Classification>,
+) -> bool {
+    labels.iter().all(|label| matches!(label, PrivacyLabel::Classified { level, own: false } if classification >= Some(*level)))
 }
 
 /// The labels of a contract's field, sorted.
-pub(crate) fn labels_of(contract: &Contract, field: &Field) -> Vec<Label> {
+pub(crate) fn labels_of(contract: &Contract, field: &Field) -> Vec<PrivacyLabel> {
     let sensitivity = &field.sensitivity;
-    let mut labels: Vec<Label> = sensitivity
+    let mut labels: Vec<PrivacyLabel> = sensitivity
         .pii
         .iter()
-        .map(|category| Label::Pii(category.clone()))
+        .map(|category| PrivacyLabel::Pii(category.clone()))
         .collect();
     if !sensitivity.access.is_empty() {
         let mut roles = sensitivity.access.clone();
         roles.sort();
         roles.dedup();
-        labels.push(Label::Access(roles));
+        labels.push(PrivacyLabel::Access(roles));
     }
     labels.extend(
         contract
             .secret_level(field)
-            .map(|(level, own)| Label::Classified { level, own }),
+            .map(|(level, own)| PrivacyLabel::Classified { level, own }),
     );
     labels
 }
@@ -375,10 +378,14 @@ pub(crate) fn labels_of(contract: &Contract, field: &Field) -> Vec<Label> {
 ///
 /// # Errors
 /// A phrase that says what the field lacks.
-pub(crate) fn accepts(contract: &Contract, field: &Field, label: &Label) -> Result<(), String> {
+pub(crate) fn accepts(
+    contract: &Contract,
+    field: &Field,
+    label: &PrivacyLabel,
+) -> Result<(), String> {
     let access = &field.sensitivity.access;
     match label {
-        Label::Pii(category) => {
+        PrivacyLabel::Pii(category) => {
             if field.sensitivity.pii.as_deref() != Some(category) {
                 Err(format!(
                     "`{}.{}` has neither a mask nor the tag `@pii({category})`",
@@ -393,7 +400,7 @@ pub(crate) fn accepts(contract: &Contract, field: &Field, label: &Label) -> Resu
                 Ok(())
             }
         }
-        Label::Access(roles) => {
+        PrivacyLabel::Access(roles) => {
             if access.is_empty() {
                 Err(format!(
                     "`{}.{}` has neither a mask nor `@access(…)`",
@@ -408,7 +415,7 @@ pub(crate) fn accepts(contract: &Contract, field: &Field, label: &Label) -> Resu
                 ))
             }
         }
-        Label::Classified {
+        PrivacyLabel::Classified {
             level: required, ..
         } => match contract.secret_level(field) {
             Some((found, _)) if found >= *required => Ok(()),
@@ -423,17 +430,18 @@ pub(crate) fn accepts(contract: &Contract, field: &Field, label: &Label) -> Resu
 }
 
 /// Whether a field has this label or a stricter one.
-pub(crate) fn is_as_strict(contract: &Contract, field: &Field, label: &Label) -> bool {
+pub(crate) fn is_as_strict(contract: &Contract, field: &Field, label: &PrivacyLabel) -> bool {
     labels_of(contract, field)
         .iter()
         .any(|own| match (own, label) {
-            (Label::Pii(own), Label::Pii(other)) => own == other,
-            (Label::Access(own), Label::Access(other)) => {
+            (PrivacyLabel::Pii(own), PrivacyLabel::Pii(other)) => own == other,
+            (PrivacyLabel::Access(own), PrivacyLabel::Access(other)) => {
                 own.iter().all(|role| other.contains(role))
             }
-            (Label::Classified { level: own, .. }, Label::Classified { level: other, .. }) => {
-                own >= other
-            }
+            (
+                PrivacyLabel::Classified { level: own, .. },
+                PrivacyLabel::Classified { level: other, .. },
+            ) => own >= other,
             _ => false,
         })
 }

@@ -3,8 +3,8 @@
 use super::ContractEntry;
 use super::column::TracedColumn;
 use super::conformance::field_place;
-use super::ctx::Ctx;
-use super::labels::{Influencer, Label, Labels, Presence, accepts};
+use super::ctx::CheckContext;
+use super::labels::{FieldPresence, PrivacyLabel, PrivacyLabels, SensitiveInfluence, accepts};
 use runi_model::contract::Mask;
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::privacy::{Leak, MaskProblem, sensitive_leak};
@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(crate) struct ShownCells {
     /// The contract allows these unmasked.
-    pub(crate) unmasked: Labels,
+    pub(crate) unmasked: PrivacyLabels,
     /// The same fields, each with the columns that have it.
     pub(crate) held: BTreeMap<String, BTreeSet<String>>,
     /// Each column that shows something, also if masked.
-    pub(crate) columns: Vec<(String, Labels)>,
+    pub(crate) columns: Vec<(String, PrivacyLabels)>,
     pub(crate) presences: Vec<ShownPresence>,
 }
 
@@ -35,8 +35,8 @@ pub(crate) struct SourcePresence {
     pub(crate) is_blank: bool,
 }
 
-impl From<&Presence> for SourcePresence {
-    fn from(Presence { field, is_blank }: &Presence) -> Self {
+impl From<&FieldPresence> for SourcePresence {
+    fn from(FieldPresence { field, is_blank }: &FieldPresence) -> Self {
         Self {
             source: field.view.clone(),
             field: field.name.clone(),
@@ -58,7 +58,7 @@ pub(crate) struct ShownPresence {
 ///
 /// `place` is the sink, and `target` names its data in messages.
 pub(crate) fn check_leaks(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     cols: &[TracedColumn],
     entry: Option<&ContractEntry>,
     place: &Place,
@@ -83,7 +83,7 @@ pub(crate) fn check_leaks(
         }
         let mut all = col.value.clone();
         all.merge(col.presence());
-        let accepts = |label: &Label| match (entry, field.flatten()) {
+        let accepts = |label: &PrivacyLabel| match (entry, field.flatten()) {
             (Some(entry), Some(field)) => accepts(&entry.binding.contract, field, label),
             _ => Err("the sink has no contract, so the value is not masked".to_owned()),
         };
@@ -178,7 +178,7 @@ pub(crate) fn check_leaks(
 
 fn leak(
     col: &TracedColumn,
-    (influencer, label): (&Influencer, &Label),
+    (influencer, label): (&SensitiveInfluence, &PrivacyLabel),
     why: String,
     mask: MaskProblem<'_>,
     entry: Option<&ContractEntry>,

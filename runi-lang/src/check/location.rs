@@ -6,14 +6,14 @@ mod plugin;
 mod shapes;
 mod topic;
 
-use super::ctx::Ctx;
+use super::ctx::CheckContext;
 use super::interval::{BOUNDS, of_any_interval};
-use super::since::Since;
-use crate::ast::{Arg, Args};
+use super::since::SinceArgument;
+use crate::ast::{TagArg, TagArgs};
 use crate::workspace::files::leaves_workspace;
-use crate::workspace::manifest::Variable;
-use crate::workspace::{Environment, Rebind};
-use arguments::Arguments;
+use crate::workspace::manifest::WorkspaceVariable;
+use crate::workspace::{EndpointOverride, Environment};
+use arguments::EndpointArguments;
 use runi_model::diagnostic::{Place, TextRange};
 use runi_model::diagnostics::nearest;
 use runi_model::diagnostics::workspace::{path_outside, path_reserved};
@@ -37,7 +37,7 @@ impl EndpointKind {
         environment: &'e Environment,
         slug: &str,
         name: &str,
-    ) -> Option<&'e Rebind> {
+    ) -> Option<&'e EndpointOverride> {
         match self {
             Self::Source => environment.source(slug, name),
             Self::Sink => environment.sink(slug, name),
@@ -66,7 +66,7 @@ impl EndpointKind {
 }
 
 /// Whether the name of an argument is a misspelled `expected`.
-pub(crate) fn is_misspelled(arg: &Arg, expected: &str) -> bool {
+pub(crate) fn is_misspelled(arg: &TagArg, expected: &str) -> bool {
     arg.name.as_ref().is_some_and(|name| {
         name.value != expected && nearest(&name.value, &[expected.to_owned()]).is_some()
     })
@@ -78,7 +78,7 @@ pub(super) fn written_arguments<'a>(
     kind: EndpointKind,
     slug: &str,
     name: &str,
-    args: &'a Args,
+    args: &'a TagArgs,
 ) -> BTreeMap<&'a str, (&'a str, Option<TextRange>)> {
     let mut values = BTreeMap::new();
     // The parser reported arguments without a name, and names that are given twice.
@@ -109,7 +109,7 @@ pub(super) fn written_arguments<'a>(
 pub(super) fn written_path(
     arguments: &BTreeMap<&str, (&str, Option<TextRange>)>,
     environment: &Environment,
-    vars: &BTreeMap<String, Variable>,
+    vars: &BTreeMap<String, WorkspaceVariable>,
     has_interval: bool,
 ) -> Option<String> {
     let value = |key: &str| {
@@ -155,14 +155,15 @@ fn path_of_all_days(
     environment: &Environment,
     has_interval: bool,
 ) -> Option<String> {
-    let is_day =
-        |variable: &Variable| matches!(variable.ty, DataType::Date | DataType::Timestamp { .. });
+    let is_day = |variable: &WorkspaceVariable| {
+        matches!(variable.ty, DataType::Date | DataType::Timestamp { .. })
+    };
     if !environment.vars.values().any(is_day) {
         return None;
     }
-    let any_day = |variable: &Variable| {
+    let any_day = |variable: &WorkspaceVariable| {
         if is_day(variable) {
-            Variable {
+            WorkspaceVariable {
                 text: "*".to_owned(),
                 ..variable.clone()
             }
@@ -182,7 +183,7 @@ fn path_of_all_days(
 
 /// An argument of the tag or of the environment.
 #[derive(Debug, Clone)]
-struct Argument {
+struct EndpointArgument {
     text: String,
     place: Place,
     /// Whether the environment sets it: with a rebinding, or with a variable at the beginning.
@@ -191,7 +192,7 @@ struct Argument {
 
 /// `mode=` of a sink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(crate) enum SinkMode {
     Overwrite,
     Append,
     Replace,
@@ -199,7 +200,7 @@ pub(crate) enum Mode {
     History,
 }
 
-impl Mode {
+impl SinkMode {
     const ALL: [(&str, Self); 5] = [
         ("overwrite", Self::Overwrite),
         ("append", Self::Append),
@@ -211,11 +212,11 @@ impl Mode {
 
 /// The data of a source or sink in the chosen environment.
 #[derive(Debug, Clone)]
-pub(crate) struct Endpoint {
+pub(crate) struct ResolvedEndpoint {
     /// `None` after an error.
     pub(crate) location: Option<Location>,
     /// For a sink.
-    pub(crate) mode: Mode,
+    pub(crate) mode: SinkMode,
     /// For a sink, the names in `partition=`.
     pub(crate) partition: Vec<String>,
     /// For a sink, the names in `by=`.
@@ -227,7 +228,7 @@ pub(crate) struct Endpoint {
     /// For a sink, how long its table keeps earlier versions.
     pub(crate) time_travel: Option<runi_model::scalar::Duration>,
     /// For a source, whether it reads only what is new.
-    pub(crate) since: Option<Since>,
+    pub(crate) since: Option<SinceArgument>,
     /// For a source, whether it reads what a sink of the same scenario held before the run.
     pub(crate) previous: bool,
     /// Whether the tag names a source without an end. An environment may replace it by a file.
@@ -242,7 +243,7 @@ pub(crate) struct Endpoint {
     pub(crate) place: Place,
 }
 
-impl Endpoint {
+impl ResolvedEndpoint {
     /// Whether a sink writes a file for each partition.
     pub(crate) fn has_partition_files(&self) -> bool {
         !self.partition.is_empty()
@@ -262,22 +263,22 @@ impl Endpoint {
 
 /// Reads the arguments of a source or sink under the chosen environment. `slug` is that of its scenario, and `tag` is the whole tag.
 pub(crate) fn resolve_endpoint(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     kind: EndpointKind,
     slug: &str,
     name: &str,
-    args: &Args,
+    args: &TagArgs,
     tag: TextRange,
-) -> Endpoint {
+) -> ResolvedEndpoint {
     let tag = ctx.place(tag);
     let written = written_arguments(ctx.lookup.environment(), kind, slug, name, args);
     let of_all_days = path_of_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
-    let argument = |(text, range): (&str, Option<TextRange>)| Argument {
+    let argument = |(text, range): (&str, Option<TextRange>)| EndpointArgument {
         text: text.to_owned(),
         place: range.map_or_else(|| tag.clone(), |range| ctx.place(range)),
         is_from_environment: range.is_none() || text.starts_with("${"),
     };
-    let mut values: BTreeMap<String, Argument> = written
+    let mut values: BTreeMap<String, EndpointArgument> = written
         .into_iter()
         .map(|(key, value)| (key.to_owned(), argument(value)))
         .collect();
@@ -295,7 +296,7 @@ pub(crate) fn resolve_endpoint(
             None => is_valid = false,
         }
     }
-    let mut arguments = Arguments {
+    let mut arguments = EndpointArguments {
         ctx,
         kind,
         name,
@@ -323,7 +324,7 @@ pub(crate) fn resolve_endpoint(
     };
     let since = arguments
         .since(location.as_ref())
-        .or((is_stream && kind == EndpointKind::Source).then_some(Since::Last));
+        .or((is_stream && kind == EndpointKind::Source).then_some(SinceArgument::Last));
     let metadata = kind == EndpointKind::Sink && arguments.boolean("metadata", false);
     let deletion_vectors =
         kind == EndpointKind::Sink && arguments.boolean("deletion_vectors", false);
@@ -331,7 +332,7 @@ pub(crate) fn resolve_endpoint(
     if location.is_some() {
         arguments.report_unknown();
     }
-    let Arguments {
+    let EndpointArguments {
         values, is_valid, ..
     } = arguments;
     let place = values
@@ -351,7 +352,7 @@ pub(crate) fn resolve_endpoint(
             .collect()
     };
     let (partition, by) = (names("partition"), names("by"));
-    Endpoint {
+    ResolvedEndpoint {
         location: location.filter(|_| is_valid),
         mode,
         partition,
@@ -370,7 +371,7 @@ pub(crate) fn resolve_endpoint(
 }
 
 /// The directory of the table `silver.trades`.
-fn table_path(vars: &BTreeMap<String, Variable>, table: &str) -> String {
+fn table_path(vars: &BTreeMap<String, WorkspaceVariable>, table: &str) -> String {
     let root = vars
         .get("warehouse")
         .map_or("warehouse", |root| root.text.as_str());
@@ -380,7 +381,7 @@ fn table_path(vars: &BTreeMap<String, Variable>, table: &str) -> String {
 /// Replaces `${name}` with these variables, except those of an interval. The error is the first unknown name.
 pub(crate) fn interpolate(
     text: &str,
-    vars: &BTreeMap<String, Variable>,
+    vars: &BTreeMap<String, WorkspaceVariable>,
     has_interval: bool,
 ) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
@@ -426,7 +427,7 @@ pub fn normalize_path(path: &str) -> String {
 /// Reports a path that must not be written: one outside of the workspace, unless the environment sets it, and the workspace's own files and
 /// hidden files. Returns whether it may be written.
 pub(crate) fn check_writable(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     place: &Place,
     path: &str,
     is_from_environment: bool,

@@ -1,7 +1,7 @@
 //! Values that a mask has changed before. The hash of a hash is another value, so it equals neither the first one nor that of the original.
 
 use super::api::EndpointFacts;
-use super::labeled::{LabeledSinks, Links, Scenarios};
+use super::labeled::{LabeledSinks, LinkResolver, WorkspaceScenarios};
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSink;
 use runi_model::contract::Mask;
@@ -67,7 +67,10 @@ pub(super) fn check_previous(checker: &ScenarioChecker<'_, '_>, sinks: &[Checked
 }
 
 /// Reports columns that a scenario masks although another one has already masked them.
-pub(super) fn masked_by_others(scenarios: &Scenarios<'_>, links: &dyn Links) -> Vec<Diagnostic> {
+pub(super) fn masked_by_others(
+    scenarios: &WorkspaceScenarios<'_>,
+    links: &dyn LinkResolver,
+) -> Vec<Diagnostic> {
     let has_masks =
         |sink: &EndpointFacts| sink.masked.iter().any(|masked| changes_again(&masked.mask));
     let writers = LabeledSinks::with(scenarios, links, has_masks);

@@ -103,17 +103,17 @@ mod write_mode;
 
 pub use across_scenarios::check_across_scenarios;
 pub use api::{
-    Checked, ContractEntry, EndpointFacts, Lookup, ParamSig, Requirement, RequirementKind,
-    ScenarioFacts, StepEntry, StepKey, StepShape, step_entry,
+    CheckedFeature, ContractEntry, EndpointFacts, ParamSig, RequirementKind, RunRequirement,
+    ScenarioFacts, StepEntry, StepKey, StepShape, WorkspaceLookup, step_entry,
 };
 pub use contract::check_contract;
 pub use feature::{build_pipelines, check_feature, step_flows};
 pub use flow::StepFlows;
-pub use labeled::{Links, SensitiveColumns};
+pub use labeled::{LinkResolver, SensitiveColumns};
 pub(crate) use labels::labels_of;
 pub use literal::parse as parse_literal;
 pub use location::normalize_path;
-pub use paths::{Paths, paths};
+pub use paths::{ScenarioPaths, paths};
 pub(crate) use release::check_ends;
 pub use sources::is_never_null;
 pub use validation::validation;

@@ -1,13 +1,13 @@
 //! The paths that a scenario reads and writes, computed from its tags without checking it.
 
 use super::location::{EndpointKind, written_arguments, written_path};
-use crate::ast::{Args, Scenario};
+use crate::ast::{ScenarioDef, TagArgs};
 use crate::workspace::Environment;
 use runi_model::name::slug;
 
 /// The paths of a scenario in one environment, equal to those in its pipeline.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Paths {
+pub struct ScenarioPaths {
     /// The paths of its sources. Some are globs.
     pub read: Vec<String>,
     pub written: Vec<String>,
@@ -15,9 +15,9 @@ pub struct Paths {
 
 /// Computes the paths of a scenario. Paths that cannot be resolved, such as those with an unknown variable, are left out.
 #[must_use]
-pub fn paths(scenario: &Scenario, environment: &Environment) -> Paths {
+pub fn paths(scenario: &ScenarioDef, environment: &Environment) -> ScenarioPaths {
     let slug = slug(&scenario.name.value);
-    let path = |kind: EndpointKind, name: &str, args: &Args| {
+    let path = |kind: EndpointKind, name: &str, args: &TagArgs| {
         let arguments = written_arguments(environment, kind, &slug, name, args);
         written_path(
             &arguments,
@@ -27,7 +27,7 @@ pub fn paths(scenario: &Scenario, environment: &Environment) -> Paths {
         )
     };
     let sinks = scenario.sinks.iter().zip(scenario.sink_names());
-    Paths {
+    ScenarioPaths {
         read: scenario
             .sources
             .iter()

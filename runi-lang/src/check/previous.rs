@@ -1,17 +1,17 @@
 //! `@source(type=previous, sink=NAME)`: what a sink of the scenario held before the run.
 
-use super::ctx::Ctx;
-use super::location::{Endpoint, EndpointKind, resolve_endpoint};
+use super::ctx::CheckContext;
+use super::location::{EndpointKind, ResolvedEndpoint, resolve_endpoint};
 use super::scenario::ScenarioChecker;
-use crate::ast::Source;
+use crate::ast::SourceTag;
 use runi_model::diagnostics::names::{connector_argument, unknown_sink};
 
 /// The data of the sink. `ctx` gets the errors of the source.
 pub(crate) fn endpoint(
     checker: &ScenarioChecker<'_, '_>,
-    ctx: &Ctx<'_>,
-    source: &Source,
-) -> Endpoint {
+    ctx: &CheckContext<'_>,
+    source: &SourceTag,
+) -> ResolvedEndpoint {
     let place = ctx.place(source.range);
     for arg in &source.args.items {
         if let Some(name) = arg
@@ -79,7 +79,7 @@ pub(crate) fn endpoint(
             sink.range,
         )
     });
-    let nothing = || Endpoint {
+    let nothing = || ResolvedEndpoint {
         location: None,
         ..resolve_endpoint(
             &muted,
@@ -90,7 +90,7 @@ pub(crate) fn endpoint(
             source.range,
         )
     };
-    Endpoint {
+    ResolvedEndpoint {
         previous: true,
         is_stream: false,
         place,

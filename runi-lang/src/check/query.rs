@@ -1,11 +1,11 @@
 //! Steps with a `select` over views.
 
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column::{TracedColumn, find, less_certain, schema};
-use super::ctx::Ctx;
-use super::labels::Labels;
+use super::ctx::CheckContext;
+use super::labels::PrivacyLabels;
 use super::rows::{apply_then, condition};
-use crate::ast::{Action, Sql, StepBody};
+use crate::ast::{SpannedSql, StepAction, StepBody};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::types;
@@ -28,12 +28,12 @@ pub(crate) struct TypedSelect {
     /// For each output column, the columns that it derives from, as the message about a leak lists them.
     pub(crate) derived_from: BTreeMap<String, String>,
     /// What chooses rows by sensitive data, without the choices in the views that it reads.
-    pub(crate) choices: Choices,
+    pub(crate) choices: RowChoices,
 }
 
-pub(crate) fn select(body: &StepBody) -> Option<&Sql> {
+pub(crate) fn select(body: &StepBody) -> Option<&SpannedSql> {
     body.actions.iter().find_map(|block| match &block.action {
-        Action::Query(sql) => Some(sql),
+        StepAction::Query(sql) => Some(sql),
         _ => None,
     })
 }
@@ -49,10 +49,10 @@ pub(crate) fn find_in<'v>(
 
 /// Types the `select` of a step. `is_later_step` returns whether a later step has the given name.
 pub(crate) fn type_select(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     views: &[(String, Vec<TracedColumn>)],
     body: &StepBody,
-    sql: &Sql,
+    sql: &SpannedSql,
     bindings: &Bindings,
     on_fail: OnFail,
     is_later_step: &dyn Fn(&str) -> bool,
@@ -70,7 +70,7 @@ pub(crate) fn type_select(
         out.clock = Some(sql.range);
     }
     let mut seen = BTreeSet::new();
-    let mut chosen_by = Labels::default();
+    let mut chosen_by = PrivacyLabels::default();
     for column in typed.columns {
         if !seen.insert(column.name.clone()) {
             ctx.emit(types::column_conflict(ctx.place(sql.range), &column.name));
@@ -128,7 +128,7 @@ pub(crate) fn type_select(
             bindings,
             on_fail,
             &mut out.clock,
-            Labels::NONE,
+            PrivacyLabels::NONE,
         );
         out.choices.merge(&choices);
     }

@@ -1,13 +1,13 @@
 //! `@release`: a step lets go of what it computes from a sensitive field.
 
 use super::api::ReleaseFacts;
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column::TracedColumn;
-use super::ctx::Ctx;
-use super::labeled::Scenarios;
-use super::labels::Labels;
-use super::scenario::View;
-use crate::ast::{Source, Spanned, StepUse};
+use super::ctx::CheckContext;
+use super::labeled::WorkspaceScenarios;
+use super::labels::PrivacyLabels;
+use super::scenario::ScenarioView;
+use crate::ast::{SourceTag, Spanned, StepUse};
 use runi_model::contract::Release;
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::privacy::{
@@ -21,12 +21,12 @@ use std::collections::BTreeSet;
 const MARK: &str = "\0";
 
 /// Marks the columns with released fields that a step can read. After the step was typed, the marks tell what it has computed from them.
-pub(super) fn mark(step: &StepUse, views: &mut [View]) {
+pub(super) fn mark(step: &StepUse, views: &mut [ScenarioView]) {
     for (at, col) in views.iter_mut().flat_map(|view| &mut view.cols).enumerate() {
         for Release { field, .. } in step.releases.iter().map(|release| &release.value) {
             if [&col.value, col.presence()]
                 .into_iter()
-                .flat_map(Labels::iter)
+                .flat_map(PrivacyLabels::iter)
                 .any(|influencer| influencer.field.is_called(field))
             {
                 col.origins.insert(
@@ -51,11 +51,11 @@ pub(super) fn unmark<'c>(cols: impl Iterator<Item = &'c mut TracedColumn>) {
 
 /// Takes the labels of the released fields off what a step computes, and off its own choice of rows. `inherited` are the choices of its inputs.
 pub(super) fn apply(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     step: &StepUse,
     cols: &mut [TracedColumn],
-    rows: &mut Choices,
-    inherited: &Choices,
+    rows: &mut RowChoices,
+    inherited: &RowChoices,
 ) {
     for Spanned {
         value: Release { field, .. },
@@ -99,13 +99,18 @@ pub(super) fn apply(
 }
 
 /// Takes the labels of the released fields off the choice of a source's rows by the rules of its contract.
-pub(super) fn apply_to_source(ctx: &Ctx<'_>, source: &Source, name: &str, rows: &mut Choices) {
+pub(super) fn apply_to_source(
+    ctx: &CheckContext<'_>,
+    source: &SourceTag,
+    name: &str,
+    rows: &mut RowChoices,
+) {
     for Spanned {
         value: Release { field, .. },
         range,
     } in &source.releases
     {
-        if !rows.release(field, &Choices::default()) {
+        if !rows.release(field, &RowChoices::default()) {
             ctx.emit(release_without_effect(
                 ctx.place(*range),
                 name,
@@ -121,7 +126,7 @@ pub(super) fn apply_to_source(ctx: &Ctx<'_>, source: &Source, name: &str, rows: 
 const NOTICE: i64 = 30 * 24 * 60 * 60;
 
 /// Reports releases that have ended, or will end soon. `now` is in seconds since 1970.
-pub(crate) fn check_ends(scenarios: &Scenarios<'_>, now: i64) -> Vec<Diagnostic> {
+pub(crate) fn check_ends(scenarios: &WorkspaceScenarios<'_>, now: i64) -> Vec<Diagnostic> {
     let (today, soon) = (Date::from_unix(now), Date::from_unix(now + NOTICE));
     let releases = scenarios
         .iter()
@@ -141,14 +146,14 @@ pub(crate) fn check_ends(scenarios: &Scenarios<'_>, now: i64) -> Vec<Diagnostic>
 }
 
 /// The sensitive fields that the output of a step still shows.
-fn fields(cols: &[TracedColumn], rows: &Choices) -> Vec<String> {
+fn fields(cols: &[TracedColumn], rows: &RowChoices) -> Vec<String> {
     let of_rows = rows.labels();
     let all = cols
         .iter()
         .flat_map(|col| [&col.value, col.presence()])
         .chain([&of_rows]);
     let names: BTreeSet<String> = all
-        .flat_map(Labels::iter)
+        .flat_map(PrivacyLabels::iter)
         .map(|influencer| influencer.field.name.clone())
         .collect();
     names.into_iter().collect()

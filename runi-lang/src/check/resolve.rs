@@ -1,13 +1,13 @@
 //! Finds the definition that a step refers to, and checks its arguments against the signature.
 
 use super::api::{ParamSig, StepEntry, StepShape};
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column::{TracedColumn, find, less_certain, names};
-use super::ctx::Ctx;
-use super::flow::{Passed, StepFlow};
+use super::ctx::CheckContext;
+use super::flow::{StepArguments, StepFlow};
 use super::literal;
 use super::step_entry;
-use crate::ast::{FeatureFile, ParamType, Scenario, StepUse};
+use crate::ast::{FeatureFile, ParamType, ScenarioDef, StepUse};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::{
     ambiguous_step, bad_argument, missing_parameter, step_without_domain, unknown_column,
@@ -22,9 +22,9 @@ use std::sync::Arc;
 
 /// Finds the definition: in the domain of `domain=`, or else in this file, or else in the scenario's domain.
 pub(crate) fn find_definition(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     file: &FeatureFile,
-    scenario: &Scenario,
+    scenario: &ScenarioDef,
     step: &StepUse,
 ) -> Option<Arc<StepEntry>> {
     let name = &step.name.value;
@@ -87,7 +87,7 @@ pub(crate) fn find_definition(
 
 /// `others` are the steps of this name in other files.
 fn report_unknown_step(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     file: &FeatureFile,
     step: &StepUse,
     others: &[Arc<StepEntry>],
@@ -122,7 +122,7 @@ pub(crate) struct AppliedSignature {
     pub(crate) bindings: Bindings,
     pub(crate) cols: Vec<TracedColumn>,
     /// What chooses its rows by sensitive data.
-    pub(crate) choices: Choices,
+    pub(crate) choices: RowChoices,
     /// The columns of the input that the body may read: needs and column parameters.
     pub(crate) visible: VisibleColumns,
     /// The views passed as `table<…>` parameters, with the columns that the body may read of each.
@@ -133,7 +133,7 @@ pub(crate) struct AppliedSignature {
 
 /// `flow` is the flow of the body. Without it, each written column and the rows may depend on everything that the step reads.
 pub(crate) fn apply_signature(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     (entry, flow): (&StepEntry, Option<&StepFlow>),
     step: &StepUse,
     input: &[TracedColumn],
@@ -229,7 +229,7 @@ pub(crate) fn apply_signature(
     if ctx.error_count() > errors_before {
         return None;
     }
-    let passed = Passed {
+    let passed = StepArguments {
         input,
         views,
         bindings: &bindings,
@@ -256,7 +256,7 @@ pub(crate) fn apply_signature(
             Some(col)
         }
     };
-    let mut choices = Choices::default();
+    let mut choices = RowChoices::default();
     let chosen_by = flow.map_or_else(|| all.value.clone(), |flow| flow.rows(&passed));
     choices.add(
         ctx.place(step.range),
@@ -323,7 +323,7 @@ pub(crate) fn apply_signature(
 }
 
 /// Reports arguments that do not match a parameter.
-fn check_argument_names(ctx: &Ctx<'_>, entry: &StepEntry, step: &StepUse) {
+fn check_argument_names(ctx: &CheckContext<'_>, entry: &StepEntry, step: &StepUse) {
     let known: Vec<String> = entry
         .params
         .iter()
@@ -348,7 +348,7 @@ fn check_argument_names(ctx: &Ctx<'_>, entry: &StepEntry, step: &StepUse) {
 
 /// The text of an argument, or of the parameter's default, and its place.
 fn argument(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     entry: &StepEntry,
     step: &StepUse,
     param: &ParamSig,
@@ -379,7 +379,7 @@ pub(crate) fn unquote(text: &str) -> String {
 
 /// Checks a view that is passed as `table<Contract>`. Returns the contract's columns, because the body may read only those.
 fn table_columns<'c>(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     place: Place,
     name: &str,
     cols: &'c [TracedColumn],

@@ -2,12 +2,14 @@
 
 use super::api::{StepEntry, StepShape};
 use super::column::{TracedColumn, find};
-use super::ctx::Ctx;
+use super::ctx::CheckContext;
 use super::query::{select, type_select};
 use super::resolve::{is_interchangeable, unquote};
 use super::rows::type_rows;
 use super::{literal, step_entry};
-use crate::ast::{Action, Examples, FeatureFile, Param, ParamType, Spanned, StepDef, Table};
+use crate::ast::{
+    ExampleTable, ExamplesBlock, FeatureFile, ParamType, Spanned, StepAction, StepDef, StepParam,
+};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::names::{duplicate_name, unknown_column, unknown_parameter};
 use runi_model::diagnostics::{contracts, types};
@@ -16,7 +18,7 @@ use runi_model::sql::{Binding, Bindings};
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
-pub(crate) fn check_steps(ctx: &Ctx<'_>, file: &FeatureFile) {
+pub(crate) fn check_steps(ctx: &CheckContext<'_>, file: &FeatureFile) {
     for def in &file.steps {
         let entry = step_entry(ctx.path, def);
         check_step(ctx, def, &entry);
@@ -27,8 +29,8 @@ pub(crate) fn check_steps(ctx: &Ctx<'_>, file: &FeatureFile) {
 }
 
 /// Checks the arguments of an example against the parameters, and its output columns against those of the step.
-fn check_example(ctx: &Ctx<'_>, entry: &StepEntry, example: &Examples) {
-    let header = |tables: &[Table]| -> Vec<Spanned<String>> {
+fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBlock) {
+    let header = |tables: &[ExampleTable]| -> Vec<Spanned<String>> {
         tables
             .iter()
             .flat_map(|table| table.header.clone())
@@ -83,7 +85,7 @@ fn check_example(ctx: &Ctx<'_>, entry: &StepEntry, example: &Examples) {
 }
 
 /// Placeholders for everything that a use of the step would pass to it.
-pub(crate) struct Placeholders {
+pub(crate) struct StepPlaceholders {
     pub(crate) input: Vec<TracedColumn>,
     pub(crate) views: Vec<(String, Vec<TracedColumn>)>,
     pub(crate) bindings: Bindings,
@@ -92,10 +94,14 @@ pub(crate) struct Placeholders {
 /// Creates placeholders for the parameters and `needs`. `nullable` is the nullability of the column parameters.
 ///
 /// The placeholder of a column parameter is called `$name`, so that `name` in the body does not resolve to it.
-pub(crate) fn placeholders(ctx: &Ctx<'_>, def: &StepDef, nullable: bool) -> Option<Placeholders> {
+pub(crate) fn placeholders(
+    ctx: &CheckContext<'_>,
+    def: &StepDef,
+    nullable: bool,
+) -> Option<StepPlaceholders> {
     let mut is_valid = true;
     let mut seen = BTreeSet::new();
-    let mut placeholders = Placeholders {
+    let mut placeholders = StepPlaceholders {
         input: Vec::new(),
         views: Vec::new(),
         bindings: Vec::new(),
@@ -181,7 +187,7 @@ pub(crate) fn placeholders(ctx: &Ctx<'_>, def: &StepDef, nullable: bool) -> Opti
     is_valid.then_some(placeholders)
 }
 
-fn check_step(ctx: &Ctx<'_>, def: &StepDef, entry: &StepEntry) {
+fn check_step(ctx: &CheckContext<'_>, def: &StepDef, entry: &StepEntry) {
     if def.body.is_empty() {
         ctx.emit(contracts::step_form(
             ctx.place(def.name.range),
@@ -246,11 +252,16 @@ fn gives(def: &StepDef, column: &str) -> bool {
     def.gives.iter().any(|(name, _)| name.value == column)
 }
 
-fn check_rows(ctx: &Ctx<'_>, def: &StepDef, entry: &StepEntry, placeholders: &Placeholders) {
+fn check_rows(
+    ctx: &CheckContext<'_>,
+    def: &StepDef,
+    entry: &StepEntry,
+    placeholders: &StepPlaceholders,
+) {
     for block in &def.body.actions {
         if matches!(
             block.action,
-            Action::Rename(_) | Action::DropColumns(_) | Action::KeepColumns(_)
+            StepAction::Rename(_) | StepAction::DropColumns(_) | StepAction::KeepColumns(_)
         ) {
             ctx.emit(contracts::step_form(
                 ctx.place(block.range),
@@ -269,7 +280,7 @@ fn check_rows(ctx: &Ctx<'_>, def: &StepDef, entry: &StepEntry, placeholders: &Pl
         entry.on_fail,
     );
     let has_errors = ctx.error_count() > errors_before;
-    let is_column_parameter = |param: &Param, name: &str| {
+    let is_column_parameter = |param: &StepParam, name: &str| {
         param.name.value == name && matches!(param.ty.value, ParamType::Column(_))
     };
     for (name, range) in &rows.assigned {
@@ -316,7 +327,7 @@ fn check_rows(ctx: &Ctx<'_>, def: &StepDef, entry: &StepEntry, placeholders: &Pl
 }
 
 /// Checks that the body returns the declared columns with their types. In `rows`, assignments are converted to the declared type.
-fn check_gives(ctx: &Ctx<'_>, def: &StepDef, cols: &[TracedColumn], in_rows: bool) {
+fn check_gives(ctx: &CheckContext<'_>, def: &StepDef, cols: &[TracedColumn], in_rows: bool) {
     for (name, ty) in &def.gives {
         let Some(col) = find(cols, &name.value) else {
             let help = match in_rows {
@@ -350,7 +361,7 @@ fn check_gives(ctx: &Ctx<'_>, def: &StepDef, cols: &[TracedColumn], in_rows: boo
 }
 
 /// Reports column parameters that the body may turn null: scenarios that use the step rely on their values.
-fn check_nulls(ctx: &Ctx<'_>, def: &StepDef, on_fail: OnFail) {
+fn check_nulls(ctx: &CheckContext<'_>, def: &StepDef, on_fail: OnFail) {
     let muted = ctx.muted(ctx.path);
     let Some(placeholders) = placeholders(&muted, def, false) else {
         return;
@@ -366,7 +377,7 @@ fn check_nulls(ctx: &Ctx<'_>, def: &StepDef, on_fail: OnFail) {
         let Some(parameter) = name.strip_prefix('$') else {
             continue;
         };
-        let is_untyped = |param: &Param| {
+        let is_untyped = |param: &StepParam| {
             param.name.value == parameter && param.ty.value == ParamType::Column(DataType::Unknown)
         };
         if !def.params.iter().any(is_untyped)

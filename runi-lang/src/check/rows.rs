@@ -3,15 +3,15 @@
 //! Each column has two nullabilities: one for the rows that `@when` selects, one for the others. A guard, a `keep where` or a
 //! `@then` can prove a column not null only for the selected rows. In the output, a column is nullable if either one is.
 
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column::{
     TracedColumn, equate, find, labels_of_failure, labels_of_value, mark_not_null, names, schema,
 };
-use super::ctx::Ctx;
-use super::labels::Labels;
+use super::ctx::CheckContext;
+use super::labels::PrivacyLabels;
 use super::literal;
 use super::resolve::is_interchangeable;
-use crate::ast::{Action, Spanned, Sql, StepBody, TitledSql};
+use crate::ast::{Spanned, SpannedSql, StepAction, StepBody, TitledSql};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::names::{bad_argument, unknown_column, unknown_parameter};
@@ -37,13 +37,13 @@ pub(crate) struct TypedRows {
     /// The first expression that reads the clock.
     pub(crate) clock: Option<TextRange>,
     /// What chooses rows by sensitive data.
-    pub(crate) choices: Choices,
+    pub(crate) choices: RowChoices,
     /// Whether it may quarantine rows.
     pub(crate) quarantines: bool,
 }
 
 struct RowsChecker<'c, 'a> {
-    ctx: &'c Ctx<'a>,
+    ctx: &'c CheckContext<'a>,
     bindings: &'c Bindings,
     /// The first `@when`.
     guard: Option<TextRange>,
@@ -51,7 +51,7 @@ struct RowsChecker<'c, 'a> {
     /// The columns that `@when` reads.
     guard_reads: Vec<(TracedColumn, Dependence)>,
     /// The labels of what `@when` reads.
-    guard_labels: Labels,
+    guard_labels: PrivacyLabels,
     /// The columns in the rows that `@when` selects.
     cols: Vec<TracedColumn>,
     /// The nullability of each column in the other rows, if there is a `@when`.
@@ -60,7 +60,7 @@ struct RowsChecker<'c, 'a> {
 }
 
 pub(crate) fn type_rows(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     input: &[TracedColumn],
     body: &StepBody,
     bindings: &Bindings,
@@ -73,7 +73,7 @@ pub(crate) fn type_rows(
         guard,
         on_fail,
         guard_reads: Vec::new(),
-        guard_labels: Labels::default(),
+        guard_labels: PrivacyLabels::default(),
         cols: input.to_vec(),
         nullable_in_others: input
             .iter()
@@ -117,15 +117,15 @@ pub(crate) fn condition(clause: &TitledSql) -> Condition {
 /// Types the `@then` conditions of a step, and marks the columns not null that they prove to have a value. Returns those that choose rows by
 /// sensitive data. `guard` has the labels of the step's `@when`.
 pub(crate) fn apply_then(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     then: &[TitledSql],
     cols: &mut [TracedColumn],
     bindings: &Bindings,
     on_fail: OnFail,
     clock: &mut Option<TextRange>,
-    guard: &Labels,
-) -> Choices {
-    let mut choices = Choices::default();
+    guard: &PrivacyLabels,
+) -> RowChoices {
+    let mut choices = RowChoices::default();
     if then.is_empty() {
         return choices;
     }
@@ -168,7 +168,7 @@ impl RowsChecker<'_, '_> {
     }
 
     /// If the expression can fail, its value and the guard choose the rows: a row for which it fails is quarantined.
-    fn note_failure(&mut self, typed: &TypedExpr, mut labels: Labels, range: TextRange) {
+    fn note_failure(&mut self, typed: &TypedExpr, mut labels: PrivacyLabels, range: TextRange) {
         let Some(part) = typed
             .fallible
             .as_ref()
@@ -213,11 +213,11 @@ impl RowsChecker<'_, '_> {
         mark_not_null(&mut self.cols, &proved);
     }
 
-    fn action(&mut self, action: &Action) {
+    fn action(&mut self, action: &StepAction) {
         match action {
-            Action::Assign(assignments) => self.assign(assignments),
-            Action::Rename(pairs) => self.rename(pairs),
-            Action::DropColumns(columns) => {
+            StepAction::Assign(assignments) => self.assign(assignments),
+            StepAction::Rename(pairs) => self.rename(pairs),
+            StepAction::DropColumns(columns) => {
                 if self.check_known(columns) {
                     let dropped: Vec<String> =
                         columns.iter().map(|column| column.value.clone()).collect();
@@ -225,7 +225,7 @@ impl RowsChecker<'_, '_> {
                     self.out.actions.push(RowAction::DropColumns(dropped));
                 }
             }
-            Action::KeepColumns(columns) => {
+            StepAction::KeepColumns(columns) => {
                 if self.check_known(columns) {
                     let kept: Vec<String> =
                         columns.iter().map(|column| column.value.clone()).collect();
@@ -236,10 +236,10 @@ impl RowsChecker<'_, '_> {
                     self.out.actions.push(RowAction::KeepColumns(kept));
                 }
             }
-            Action::DropWhere(sql) => self.filter(sql, true),
-            Action::KeepWhere(sql) => self.filter(sql, false),
+            StepAction::DropWhere(sql) => self.filter(sql, true),
+            StepAction::KeepWhere(sql) => self.filter(sql, false),
             // A step with a `select` has no other action and is typed elsewhere.
-            Action::Query(_) | Action::Broken => self.out.is_broken = true,
+            StepAction::Query(_) | StepAction::Broken => self.out.is_broken = true,
         }
     }
 
@@ -319,7 +319,7 @@ impl RowsChecker<'_, '_> {
         ));
     }
 
-    fn filter(&mut self, sql: &Sql, drops: bool) {
+    fn filter(&mut self, sql: &SpannedSql, drops: bool) {
         let input = schema(&self.cols);
         let clause = if drops {
             "`drop where`"
@@ -394,7 +394,7 @@ impl RowsChecker<'_, '_> {
         }
     }
 
-    fn assign(&mut self, assignments: &[(Spanned<String>, Sql)]) {
+    fn assign(&mut self, assignments: &[(Spanned<String>, SpannedSql)]) {
         let before = self.cols.clone();
         let input = schema(&self.cols);
         let mut written = Vec::new();
@@ -434,7 +434,7 @@ impl RowsChecker<'_, '_> {
         before: &[TracedColumn],
         target: &Spanned<String>,
         name: &str,
-        sql: &Sql,
+        sql: &SpannedSql,
         typed: &TypedExpr,
     ) -> Option<String> {
         let old = find(before, name);
@@ -560,7 +560,7 @@ impl RowsChecker<'_, '_> {
 
 /// Warns about a condition that passes when it is null.
 pub(crate) fn warn_if_null_passes(
-    ctx: &Ctx<'_>,
+    ctx: &CheckContext<'_>,
     typed: &TypedExpr,
     input: &Schema,
     range: TextRange,

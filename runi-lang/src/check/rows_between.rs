@@ -1,11 +1,11 @@
 //! Rows that another scenario selected by sensitive data: a reader that does not show these fields still shows which rows there are.
 
 use super::api::{ContractEntry, EndpointFacts, ScenarioFacts};
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column_match::fields_read;
 use super::computed::readers;
-use super::labeled::{LabeledEndpoint, LabeledSinks, Links, Scenarios};
-use super::labels::{Label, is_of_dataset};
+use super::labeled::{LabeledEndpoint, LabeledSinks, LinkResolver, WorkspaceScenarios};
+use super::labels::{PrivacyLabel, is_of_dataset};
 use super::leaks::SourcePresence;
 use runi_model::contract::Classification;
 use runi_model::diagnostic::Diagnostic;
@@ -23,7 +23,7 @@ pub(crate) struct SinkRows {
     /// Whether it has the rows that were set aside.
     pub(crate) is_quarantine: bool,
     /// The sensitive fields by which this scenario selected the rows, such as `Order.email`, with their labels.
-    pub(crate) chosen_by: BTreeMap<String, Vec<Label>>,
+    pub(crate) chosen_by: BTreeMap<String, Vec<PrivacyLabel>>,
     /// The sensitive fields that the sink contains unmasked, each with the columns that have it.
     pub(crate) held: BTreeMap<String, BTreeSet<String>>,
     /// Its readers may see datasets with this classification.
@@ -31,7 +31,7 @@ pub(crate) struct SinkRows {
 }
 
 impl SinkRows {
-    pub(crate) fn new(rows: &Choices, sources: BTreeSet<String>) -> Self {
+    pub(crate) fn new(rows: &RowChoices, sources: BTreeSet<String>) -> Self {
         let chosen_by = rows
             .labels()
             .iter()
@@ -46,16 +46,16 @@ impl SinkRows {
     }
 
     /// Whether readers may see the values of a field anyway. `columns` have them.
-    fn may_show(&self, labels: &[Label], columns: &BTreeSet<&str>) -> bool {
+    fn may_show(&self, labels: &[PrivacyLabel], columns: &BTreeSet<&str>) -> bool {
         !columns.is_empty() || is_of_dataset(labels, self.classification)
     }
 }
 
 /// A sensitive field that decided which rows a sink has.
-struct Chosen<'f> {
+struct RowSelectingField<'f> {
     sink: LabeledEndpoint<'f>,
     field: &'f str,
-    labels: &'f [Label],
+    labels: &'f [PrivacyLabel],
     /// The columns of the sink that have the field unmasked.
     columns: BTreeSet<&'f str>,
     /// The path of the sink whose scenario selected the rows.
@@ -63,13 +63,13 @@ struct Chosen<'f> {
 }
 
 /// The fields and outputs of a diagnostic.
-type Shown<'f> = (BTreeSet<String>, BTreeSet<&'f str>);
+type ExposedFields<'f> = (BTreeSet<String>, BTreeSet<&'f str>);
 
 /// Follows the rows from the sinks of the scenarios that selected them to all outputs that depend on them, over any number of scenarios.
 /// `denies_inference` is the setting of the workspace.
 pub(super) fn chosen_rows(
-    scenarios: &Scenarios<'_>,
-    links: &dyn Links,
+    scenarios: &WorkspaceScenarios<'_>,
+    links: &dyn LinkResolver,
     contract: &dyn Fn(&str) -> Option<ContractEntry>,
     denies_inference: bool,
 ) -> Vec<Diagnostic> {
@@ -87,9 +87,9 @@ pub(super) fn chosen_rows(
     sinks
         .iter()
         .for_each(|sink| by_scenario.entry(sink.scenario).or_default().push(*sink));
-    let mut open: Vec<Chosen<'_>> = sinks.iter().flat_map(chosen_by_scenario).collect();
+    let mut open: Vec<RowSelectingField<'_>> = sinks.iter().flat_map(chosen_by_scenario).collect();
     let mut seen = BTreeSet::new();
-    let mut found: BTreeMap<(usize, &str, &str), Shown<'_>> = BTreeMap::new();
+    let mut found: BTreeMap<(usize, &str, &str), ExposedFields<'_>> = BTreeMap::new();
     while let Some(chosen) = open.pop() {
         let is_refused = |facts: &ScenarioFacts, rows: &SinkRows, columns: &BTreeSet<&str>| {
             (denies_inference || facts.denies_inference) && !rows.may_show(chosen.labels, columns)
@@ -130,7 +130,7 @@ pub(super) fn chosen_rows(
                 let held = names.iter().filter_map(|name| rows.held.get(name));
                 let columns: BTreeSet<&str> = held.flatten().map(String::as_str).collect();
                 add(&sink.facts.path, rows, &columns);
-                open.push(Chosen {
+                open.push(RowSelectingField {
                     sink: *sink,
                     columns,
                     ..chosen
@@ -138,30 +138,33 @@ pub(super) fn chosen_rows(
             }
         }
     }
-    let diagnostic = |((at, view, origin), (fields, targets)): ((usize, &str, &str), Shown<'_>)| {
-        let (file, facts) = scenarios.get(at)?;
-        let source = facts.sources.iter().find(|source| source.view == view)?;
-        let (fields, targets): (Vec<String>, Vec<String>) = (
-            fields.into_iter().collect(),
-            targets.into_iter().map(str::to_owned).collect(),
-        );
-        let problem = rows_chosen_by_sensitive(
-            source.place(file),
-            &format!("the scenario that writes `{origin}`"),
-            &fields,
-            &targets,
-        );
-        Some(if facts.denies_inference {
-            without_inference(problem)
-        } else {
-            problem
-        })
-    };
+    let diagnostic =
+        |((at, view, origin), (fields, targets)): ((usize, &str, &str), ExposedFields<'_>)| {
+            let (file, facts) = scenarios.get(at)?;
+            let source = facts.sources.iter().find(|source| source.view == view)?;
+            let (fields, targets): (Vec<String>, Vec<String>) = (
+                fields.into_iter().collect(),
+                targets.into_iter().map(str::to_owned).collect(),
+            );
+            let problem = rows_chosen_by_sensitive(
+                source.place(file),
+                &format!("the scenario that writes `{origin}`"),
+                &fields,
+                &targets,
+            );
+            Some(if facts.denies_inference {
+                without_inference(problem)
+            } else {
+                problem
+            })
+        };
     found.into_iter().filter_map(diagnostic).collect()
 }
 
 /// What the scenario of a sink has selected its rows by.
-fn chosen_by_scenario<'f>(sink: &LabeledEndpoint<'f>) -> impl Iterator<Item = Chosen<'f>> {
+fn chosen_by_scenario<'f>(
+    sink: &LabeledEndpoint<'f>,
+) -> impl Iterator<Item = RowSelectingField<'f>> {
     let (sink, rows) = (*sink, &sink.facts.rows);
     rows.chosen_by.iter().map(move |(field, labels)| {
         let columns = rows
@@ -171,7 +174,7 @@ fn chosen_by_scenario<'f>(sink: &LabeledEndpoint<'f>) -> impl Iterator<Item = Ch
             .flatten()
             .map(String::as_str)
             .collect();
-        Chosen {
+        RowSelectingField {
             sink,
             field,
             labels,
@@ -181,7 +184,7 @@ fn chosen_by_scenario<'f>(sink: &LabeledEndpoint<'f>) -> impl Iterator<Item = Ch
     })
 }
 
-impl Chosen<'_> {
+impl RowSelectingField<'_> {
     /// The names of the field in a scenario that reads the sink.
     fn names_in(
         &self,

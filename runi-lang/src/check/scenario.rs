@@ -1,17 +1,17 @@
 //! Checks the data flow of a scenario: types its sources, and then lets `steps` type each step, in order.
 
-use super::api::{ReleaseFacts, Requirement, RequirementKind, ScenarioFacts};
-use super::choices::Choices;
+use super::api::{ReleaseFacts, RequirementKind, RunRequirement, ScenarioFacts};
+use super::choices::RowChoices;
 use super::column::{TracedColumn, schema, sensitive_names};
-use super::ctx::Ctx;
+use super::ctx::CheckContext;
 use super::interval::{check_source, of_any_interval};
-use super::location::{Endpoint, EndpointKind, is_misspelled, resolve_endpoint};
+use super::location::{EndpointKind, ResolvedEndpoint, is_misspelled, resolve_endpoint};
 use super::previous;
 use super::release;
-use super::since::Since;
+use super::since::SinceArgument;
 use super::sources;
-use super::stream::Streaming;
-use crate::ast::{FeatureFile, NarrationWord, Scenario, Source, Spanned};
+use super::stream::StreamFacts;
+use crate::ast::{FeatureFile, NarrationWord, ScenarioDef, SourceTag, Spanned};
 use crate::workspace::Herd;
 use runi_model::contract::Release;
 use runi_model::diagnostic::{Place, TextRange};
@@ -25,11 +25,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A source or a step, as later steps see it.
-pub(crate) struct View {
+pub(crate) struct ScenarioView {
     pub(crate) name: String,
     pub(crate) cols: Vec<TracedColumn>,
     /// What chose its rows by sensitive data.
-    pub(crate) rows: Choices,
+    pub(crate) rows: RowChoices,
     /// Whether its columns are unknown. Later steps are not checked against it then.
     pub(crate) is_broken: bool,
     pub(crate) node: NodeId,
@@ -38,29 +38,29 @@ pub(crate) struct View {
 }
 
 pub(crate) struct ScenarioChecker<'w, 'a> {
-    pub(crate) ctx: &'w Ctx<'a>,
+    pub(crate) ctx: &'w CheckContext<'a>,
     pub(crate) file: &'w FeatureFile,
-    pub(crate) scenario: &'w Scenario,
+    pub(crate) scenario: &'w ScenarioDef,
     /// The variables of the environment that its SQL reads.
     pub(crate) variables: Bindings,
     /// Whether the nodes become a pipeline. A check needs only their kinds, and no bodies of reusable steps.
     pub(crate) builds_pipeline: bool,
     /// The sources, then the steps.
-    pub(crate) views: Vec<View>,
+    pub(crate) views: Vec<ScenarioView>,
     /// The index in `views` of each step.
     pub(crate) step_views: Vec<usize>,
     /// The id of a node is its index.
     pub(crate) nodes: Vec<Node>,
     /// The data of each source.
-    pub(crate) endpoints: Vec<Endpoint>,
-    pub(crate) requirements: Vec<Requirement>,
+    pub(crate) endpoints: Vec<ResolvedEndpoint>,
+    pub(crate) requirements: Vec<RunRequirement>,
     pub(crate) facts: ScenarioFacts,
     /// The first unbounded source.
     pub(crate) stream: Option<String>,
     /// `None` unless it runs as a stream in this environment.
-    pub(crate) streaming: Option<Streaming>,
+    pub(crate) streaming: Option<StreamFacts>,
     /// What chose the quarantined rows by sensitive data.
-    pub(crate) quarantined: Choices,
+    pub(crate) quarantined: RowChoices,
     /// The sources whose rows a step or a sink can quarantine.
     pub(crate) set_aside: BTreeSet<String>,
     line_of: &'w dyn Fn(u32) -> u32,
@@ -69,9 +69,9 @@ pub(crate) struct ScenarioChecker<'w, 'a> {
 impl<'w, 'a> ScenarioChecker<'w, 'a> {
     /// Types the sources and steps of a scenario.
     pub(crate) fn run(
-        ctx: &'w Ctx<'a>,
+        ctx: &'w CheckContext<'a>,
         file: &'w FeatureFile,
-        scenario: &'w Scenario,
+        scenario: &'w ScenarioDef,
         builds_pipeline: bool,
         line_of: &'w dyn Fn(u32) -> u32,
     ) -> Self {
@@ -111,7 +111,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             facts,
             stream: None,
             streaming: None,
-            quarantined: Choices::default(),
+            quarantined: RowChoices::default(),
             set_aside: BTreeSet::new(),
             line_of,
         };
@@ -149,7 +149,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     }
 
     pub(crate) fn require(&mut self, kind: RequirementKind, value: String, place: Place) {
-        self.requirements.push(Requirement {
+        self.requirements.push(RunRequirement {
             kind,
             value,
             at: place.at,
@@ -157,7 +157,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     }
 
     /// Requires the secret that encrypts the files of a source or a sink, and those that the connector of a plugin gets.
-    pub(crate) fn require_key(&mut self, endpoint: &Endpoint) {
+    pub(crate) fn require_key(&mut self, endpoint: &ResolvedEndpoint) {
         let of_plugin = endpoint
             .location
             .iter()
@@ -245,7 +245,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         name: &str,
         range: TextRange,
         cols: Vec<TracedColumn>,
-        rows: Choices,
+        rows: RowChoices,
         is_broken: bool,
         is_source: bool,
     ) {
@@ -259,7 +259,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             self.ctx
                 .emit(duplicate_name(place.clone(), "view", name, first));
         }
-        self.views.push(View {
+        self.views.push(ScenarioView {
             name: name.to_owned(),
             cols,
             rows,
@@ -299,7 +299,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         id
     }
 
-    fn source(&mut self, source: &Source) {
+    fn source(&mut self, source: &SourceTag) {
         let name = source.view();
         let place = self.ctx.place(source.range);
         // Parts of a damaged source could not be parsed: missing arguments would be follow-up errors.
@@ -369,7 +369,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 ..location.clone()
             };
             let kind = match sources::requirement_kind(&location) {
-                RequirementKind::Glob if matches!(endpoint.since, Some(Since::Last)) => {
+                RequirementKind::Glob if matches!(endpoint.since, Some(SinceArgument::Last)) => {
                     RequirementKind::NewFiles
                 }
                 kind => kind,
@@ -379,7 +379,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         if !endpoint.previous {
             self.require_key(&endpoint);
         }
-        let mut rows = Choices::of_source(&name);
+        let mut rows = RowChoices::of_source(&name);
         if let Some(entry) = &entry {
             self.facts
                 .contracts
@@ -404,7 +404,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         self.add_releases(&name, &source.releases);
         let range = source.name.as_ref().map_or(source.range, |name| name.range);
         self.add_view(&name, range, cols.clone(), rows, entry.is_none(), true);
-        let column = if let Some(Since::Column(column)) = &endpoint.since {
+        let column = if let Some(SinceArgument::Column(column)) = &endpoint.since {
             Some(column)
         } else {
             None
@@ -417,7 +417,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         let kind = NodeKind::Source(SourceNode {
             location,
             contract: entry.map(|entry| entry.binding),
-            only_new: matches!(endpoint.since, Some(Since::Last)),
+            only_new: matches!(endpoint.since, Some(SinceArgument::Last)),
             since: column.map(|since| runi_model::ir::Since {
                 column: since.name.clone(),
                 lookback: since.lookback,
@@ -432,7 +432,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     }
 
     /// Notes that a step or a sink can quarantine some of these rows.
-    pub(crate) fn quarantine(&mut self, rows: &Choices) {
+    pub(crate) fn quarantine(&mut self, rows: &RowChoices) {
         self.quarantined.merge(rows);
         self.set_aside.extend(rows.sources.iter().cloned());
     }

@@ -1,6 +1,6 @@
 //! Checks the arguments of a source that refer to the fields of its contract.
 
-use super::ctx::Ctx;
+use super::ctx::CheckContext;
 use runi_model::contract::Contract;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::nearest;
@@ -8,7 +8,12 @@ use runi_model::diagnostics::shapes::shape_fields;
 use runi_model::ir::{Format, Layout, Location, RecordFormat};
 use runi_model::types::DataType;
 
-pub(super) fn check(ctx: &Ctx<'_>, location: &Location, contract: &Contract, place: &Place) {
+pub(super) fn check(
+    ctx: &CheckContext<'_>,
+    location: &Location,
+    contract: &Contract,
+    place: &Place,
+) {
     let report =
         |message: String, help: String| ctx.emit(shape_fields(place.clone(), message, help));
     let missing = |key: &str, name: &str, ty: &str| {

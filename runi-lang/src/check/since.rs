@@ -2,7 +2,7 @@
 //! `since=COLUMN` rows with a greater value than all earlier ones.
 
 use super::column::{TracedColumn, find, names};
-use super::location::{Endpoint, Mode};
+use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
 use super::steps::actions_node;
 use runi_model::diagnostic::{Place, TextRange};
@@ -15,7 +15,7 @@ use runi_model::types::DataType;
 
 /// The value of `since=`.
 #[derive(Debug, Clone)]
-pub(crate) enum Since {
+pub(crate) enum SinceArgument {
     Last,
     Column(SinceColumn),
 }
@@ -103,12 +103,12 @@ impl ScenarioChecker<'_, '_> {
 /// Reports a sink that would add the same rows again, or lose earlier ones.
 pub(crate) fn check_sink(
     checker: &ScenarioChecker<'_, '_>,
-    endpoint: &Endpoint,
+    endpoint: &ResolvedEndpoint,
     cols: &[TracedColumn],
     place: &Place,
 ) {
-    let reads_again = |source: &Endpoint| matches!(&source.since, Some(Since::Column(column)) if column.lookback.is_some());
-    if endpoint.mode == Mode::Append && checker.endpoints.iter().any(reads_again) {
+    let reads_again = |source: &ResolvedEndpoint| matches!(&source.since, Some(SinceArgument::Column(column)) if column.lookback.is_some());
+    if endpoint.mode == SinkMode::Append && checker.endpoints.iter().any(reads_again) {
         let message = "a source has `lookback=`, so it reads some rows again, and this sink would add them twice";
         checker.ctx.emit(connector_argument(
             place.clone(),
@@ -131,8 +131,10 @@ pub(crate) fn check_sink(
                 })
             };
             match (endpoint.mode, source.since.as_ref()?) {
-                (Mode::Replace, Since::Last) => Some(partial_rows(place.clone(), &view.name, None)),
-                (Mode::Merge, _) => Some(partial_rows(
+                (SinkMode::Replace, SinceArgument::Last) => {
+                    Some(partial_rows(place.clone(), &view.name, None))
+                }
+                (SinkMode::Merge, _) => Some(partial_rows(
                     place.clone(),
                     &view.name,
                     Some(&cols.iter().find(is_aggregate)?.column.name),

@@ -3,15 +3,15 @@
 use super::ContractEntry;
 use super::api::RequirementKind;
 use super::column::{TracedColumn, find, schema};
-use super::computed::MaskedColumn;
+use super::computed::MaskedSinkColumn;
 use super::conformance::field_place;
 use super::generalise::{check_rounding, why_unchanged};
-use super::labels::Labels;
-use super::location::Endpoint;
+use super::labels::PrivacyLabels;
+use super::location::ResolvedEndpoint;
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSinks;
 use super::sources::is_never_null;
-use crate::ast::Sink;
+use crate::ast::SinkTag;
 use runi_model::contract::{Field, Mask};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::contracts::bad_mask;
@@ -34,7 +34,7 @@ pub(super) fn has_floats(ty: &DataType) -> bool {
 pub(super) fn forms(
     cols: &[TracedColumn],
     entry: Option<&ContractEntry>,
-) -> (Vec<MaskedColumn>, BTreeMap<String, MaskSet>) {
+) -> (Vec<MaskedSinkColumn>, BTreeMap<String, MaskSet>) {
     let (mut masked, mut forms) = (Vec::new(), BTreeMap::new());
     for col in cols {
         let name = &col.column.name;
@@ -46,7 +46,7 @@ pub(super) fn forms(
                 .entry(name.clone())
                 .and_modify(|masks: &mut MaskSet| *masks = masks.and(hidden))
                 .or_insert(hidden);
-            masked.extend(mask.clone().map(|mask| MaskedColumn {
+            masked.extend(mask.clone().map(|mask| MaskedSinkColumn {
                 source: influencer.field.view.clone(),
                 field: influencer.field.column().to_owned(),
                 column: name.clone(),
@@ -61,7 +61,7 @@ pub(super) fn forms(
 pub(super) fn check_format(
     checker: &ScenarioChecker<'_, '_>,
     columns: &[SinkColumn],
-    endpoint: &Endpoint,
+    endpoint: &ResolvedEndpoint,
     place: &Place,
 ) {
     let format = match endpoint.location.as_ref().map(|location| &location.format) {
@@ -223,7 +223,7 @@ fn key_of(checker: &ScenarioChecker<'_, '_>, mask: &Mask) -> String {
 
 pub(super) fn warn_about_dropped_columns(
     checker: &ScenarioChecker<'_, '_>,
-    sink: &Sink,
+    sink: &SinkTag,
     cols: &[TracedColumn],
     entry: &ContractEntry,
     place: &Place,
@@ -295,7 +295,7 @@ pub(super) fn written_columns(
 }
 
 /// The kind of sensitive data in a column. `None` if it has no labels.
-fn category(labels: &Labels) -> Option<String> {
+fn category(labels: &PrivacyLabels) -> Option<String> {
     let categories: Vec<&str> = labels.pii_categories().into_iter().collect();
     // Data can be sensitive without being personal.
     let name = if categories.is_empty() {

@@ -1,17 +1,17 @@
 //! Sinks: switches, contracts and masks; and the checks of `Then` lines, which run before every sink.
 
 use super::choices::{
-    Choices, ShownChoices, add_alerts, choices_of_switches, has_rules, quarantined_rows,
+    RowChoices, ShownChoices, add_alerts, choices_of_switches, has_rules, quarantined_rows,
 };
 use super::column::{
     TracedColumn, equate, labels_of_failure, labels_of_value, mark_not_null, schema,
 };
-use super::computed::MaskedColumn;
+use super::computed::MaskedSinkColumn;
 use super::conformance::check_sink_columns;
 use super::interval;
-use super::labels::Labels;
+use super::labels::PrivacyLabels;
 use super::leaks::{ShownPresence, check_leaks};
-use super::location::{Endpoint, EndpointKind, Mode, resolve_endpoint};
+use super::location::{EndpointKind, ResolvedEndpoint, SinkMode, resolve_endpoint};
 use super::masked_again;
 use super::policy::check_policy;
 use super::rows::warn_if_null_passes;
@@ -24,7 +24,7 @@ use super::sink_columns::{
 };
 use super::sources::{add_referenced_rows, check_references};
 use super::write_mode::{self, add_end, write_mode};
-use crate::ast::{Sink, SinkRoute};
+use crate::ast::{SinkRoute, SinkTag};
 use runi_model::contract::Classification;
 use runi_model::diagnostics::names::bad_argument;
 use runi_model::diagnostics::sinks::{
@@ -40,16 +40,16 @@ pub(crate) struct CheckedSink {
     /// `None` if its arguments have errors.
     pub(crate) node: Option<SinkNode>,
     pub(crate) name: String,
-    pub(crate) endpoint: Endpoint,
+    pub(crate) endpoint: ResolvedEndpoint,
     /// The columns that show something about sensitive fields, also if masked.
-    pub(crate) shown: Vec<(String, Labels)>,
+    pub(crate) shown: Vec<(String, PrivacyLabels)>,
     /// The columns where a sensitive value decides which cells are null.
     pub(crate) decided: Vec<String>,
     pub(crate) presences: Vec<ShownPresence>,
     pub(crate) rows: SinkRows,
     /// What chose its rows by sensitive data.
-    pub(crate) choices: Choices,
-    pub(crate) masked: Vec<MaskedColumn>,
+    pub(crate) choices: RowChoices,
+    pub(crate) masked: Vec<MaskedSinkColumn>,
     /// The masks that hide the sensitive values in each column.
     pub(crate) forms: BTreeMap<String, MaskSet>,
     pub(crate) columns: Vec<String>,
@@ -57,7 +57,7 @@ pub(crate) struct CheckedSink {
 
 impl CheckedSink {
     /// A sink that writes nothing.
-    fn new(name: String, endpoint: Endpoint) -> Self {
+    fn new(name: String, endpoint: ResolvedEndpoint) -> Self {
         Self {
             node: None,
             name,
@@ -66,7 +66,7 @@ impl CheckedSink {
             decided: Vec::new(),
             presences: Vec::new(),
             rows: SinkRows::default(),
-            choices: Choices::default(),
+            choices: RowChoices::default(),
             masked: Vec::new(),
             forms: BTreeMap::new(),
             columns: Vec::new(),
@@ -167,7 +167,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
         let target = sink.endpoint.target().unwrap_or(&sink.name);
         checked.choices.add(
             &checker.quarantined,
-            Labels::NONE,
+            PrivacyLabels::NONE,
             Some(Classification::Restricted),
             target,
         );
@@ -188,7 +188,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
 }
 
 /// The index of the view that a sink reads.
-fn input(checker: &ScenarioChecker<'_, '_>, sink: &Sink) -> Option<usize> {
+fn input(checker: &ScenarioChecker<'_, '_>, sink: &SinkTag) -> Option<usize> {
     match sink.after {
         0 => (!checker.views.is_empty()).then_some(0),
         after => checker.step_views.get(after - 1).copied(),
@@ -200,7 +200,7 @@ fn input(checker: &ScenarioChecker<'_, '_>, sink: &Sink) -> Option<usize> {
 struct ThenLines {
     conditions: Vec<TypedExpr>,
     /// Those that choose rows by sensitive data.
-    choices: Choices,
+    choices: RowChoices,
 }
 
 /// Types the checks of `Then` lines against every view that a sink reads.
@@ -259,7 +259,7 @@ fn check_then_lines(
 /// Checks switches: sinks with `when` also need one that takes the remaining rows, and `otherwise` needs a `when`.
 fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
     let ctx = checker.ctx;
-    let mut by_view: BTreeMap<usize, Vec<&Sink>> = BTreeMap::new();
+    let mut by_view: BTreeMap<usize, Vec<&SinkTag>> = BTreeMap::new();
     for (sink, input) in checker.scenario.sinks.iter().zip(inputs) {
         if let Some(at) = input {
             by_view.entry(*at).or_default().push(sink);
@@ -272,7 +272,7 @@ fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
         let last_when = sinks
             .iter()
             .rfind(|sink| matches!(sink.route, SinkRoute::When(_)));
-        let otherwise: Vec<&&Sink> = sinks
+        let otherwise: Vec<&&SinkTag> = sinks
             .iter()
             .filter(|sink| sink.route == SinkRoute::Otherwise)
             .collect();
@@ -299,7 +299,7 @@ fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
 /// Types a sink's `when`, and marks the columns not null that it proves to have a value.
 fn apply_route(
     checker: &ScenarioChecker<'_, '_>,
-    sink: &Sink,
+    sink: &SinkTag,
     input: Option<usize>,
     inputs: &[Option<usize>],
     cols: &mut [TracedColumn],
@@ -351,9 +351,9 @@ fn apply_route(
 /// `cols` are the columns that reach the sink, if they are known, and `rows` is what chose the rows.
 fn check_sink(
     checker: &mut ScenarioChecker<'_, '_>,
-    sink: &Sink,
+    sink: &SinkTag,
     input: Option<usize>,
-    (cols, mut rows): (Option<Vec<TracedColumn>>, Choices),
+    (cols, mut rows): (Option<Vec<TracedColumn>>, RowChoices),
     name: String,
     checked: &mut CheckedSinks,
 ) {
@@ -404,7 +404,7 @@ fn check_sink(
         .and_then(|at| checker.views.get(at))
         .map(|view| view.node);
     if let Some(mut cols) = cols.filter(|_| !is_quarantine && !has_unknown_contract) {
-        if let (Some(entry), Some(input), Mode::History) = (&entry, node, endpoint.mode) {
+        if let (Some(entry), Some(input), SinkMode::History) = (&entry, node, endpoint.mode) {
             let versions = add_end(checker, sink, &name, entry, input, &mut cols);
             // The checks of `Then` lines belong to the node that a sink reads.
             let same: Vec<CheckNode> = checked
@@ -548,8 +548,8 @@ fn check_sink(
 /// Reports a path that another sink writes, or that the scenario reads.
 fn check_target(
     checker: &ScenarioChecker<'_, '_>,
-    endpoint: &Endpoint,
-    sink: &Sink,
+    endpoint: &ResolvedEndpoint,
+    sink: &SinkTag,
     checked: &CheckedSinks,
 ) {
     let Some(path) = endpoint
@@ -559,7 +559,7 @@ fn check_target(
     else {
         return;
     };
-    let has_path = |other: &Endpoint| {
+    let has_path = |other: &ResolvedEndpoint| {
         other
             .location
             .as_ref()

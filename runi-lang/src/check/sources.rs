@@ -2,11 +2,11 @@
 
 use super::ContractEntry;
 use super::api::RequirementKind;
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column::{TracedColumn, find};
-use super::labels::Labels;
-use super::scenario::{ScenarioChecker, View};
-use crate::ast::{SinkRoute, Source};
+use super::labels::PrivacyLabels;
+use super::scenario::{ScenarioChecker, ScenarioView};
+use crate::ast::{SinkRoute, SourceTag};
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::contracts;
@@ -43,7 +43,7 @@ pub(crate) fn columns(entry: &ContractEntry, view: &str) -> Vec<TracedColumn> {
             ty: field.ty.clone(),
             nullable,
         };
-        TracedColumn::of_source(column, Labels::of_field(entry, field, view))
+        TracedColumn::of_source(column, PrivacyLabels::of_field(entry, field, view))
     };
     contract.fields.iter().map(column).collect()
 }
@@ -94,12 +94,12 @@ pub(crate) fn nulls_are_values(format: &Format) -> bool {
 pub(crate) fn add_referenced_rows(
     checker: &ScenarioChecker<'_, '_>,
     contract: &Contract,
-    rows: &mut Choices,
+    rows: &mut RowChoices,
 ) {
     for reference in &contract.references {
         if reference.on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine {
             let has_contract =
-                |source: &Source| source.args.text("contract") == Some(&reference.contract);
+                |source: &SourceTag| source.args.text("contract") == Some(&reference.contract);
             let sources = checker
                 .scenario
                 .sources
@@ -113,7 +113,7 @@ pub(crate) fn add_referenced_rows(
 
 /// Adds to the rows of each source those that its references lead to.
 pub(crate) fn add_referenced_rows_to_sources(checker: &mut ScenarioChecker<'_, '_>) {
-    let contract = |source: &Source| checker.ctx.contract_of(&source.args);
+    let contract = |source: &SourceTag| checker.ctx.contract_of(&source.args);
     let entries = checker
         .scenario
         .sources
@@ -271,7 +271,7 @@ fn contract_uses(
             sources.push(view.node);
         }
     }
-    let source_of = |view: &View| {
+    let source_of = |view: &ScenarioView| {
         let node = source_node(checker, view.node)?;
         sources.iter().position(|source| *source == node)
     };

@@ -1,18 +1,18 @@
 //! Types the steps of a scenario: those with a body of their own, and those that use a reusable step.
 
 use super::api::StepShape;
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column::{TracedColumn, find, schema};
 use super::conformance::apply_step_contract;
 use super::flow::StepFlow;
-use super::labels::Labels;
+use super::labels::PrivacyLabels;
 use super::query::{TypedSelect, find_in, select, type_select};
 use super::release;
 use super::resolve::{apply_signature, find_definition};
 use super::rows::{TypedRows, type_rows};
-use super::scenario::{ScenarioChecker, View};
+use super::scenario::{ScenarioChecker, ScenarioView};
 use super::sources;
-use crate::ast::{Sql, StepBody, StepUse};
+use crate::ast::{SpannedSql, StepBody, StepUse};
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::names::{unknown_parameter, unknown_view};
@@ -22,10 +22,10 @@ use runi_model::ir::{NodeId, NodeKind, QueryNode, RowAction, RowsNode};
 use runi_model::sql::Bindings;
 
 /// The result of typing a step.
-struct StepOutput {
+struct TypedStep {
     cols: Vec<TracedColumn>,
     /// What chose its rows by sensitive data, in this and in earlier steps.
-    rows: Choices,
+    rows: RowChoices,
     /// Whether it may quarantine rows.
     quarantines: bool,
     is_broken: bool,
@@ -71,7 +71,7 @@ impl ScenarioChecker<'_, '_> {
             Some(input) if step.body.is_empty() => self.reusable_step(step, input),
             Some(input) => self.own_step(step, input),
         };
-        let StepOutput {
+        let TypedStep {
             mut cols,
             mut rows,
             quarantines,
@@ -82,9 +82,9 @@ impl ScenarioChecker<'_, '_> {
             let input = input
                 .and_then(|at| self.views.get(at))
                 .map_or(NodeId(0), |view| view.node);
-            StepOutput {
+            TypedStep {
                 cols: Vec::new(),
-                rows: Choices::default(),
+                rows: RowChoices::default(),
                 quarantines: false,
                 is_broken: true,
                 written: Vec::new(),
@@ -102,7 +102,7 @@ impl ScenarioChecker<'_, '_> {
             super::executors::check(self.ctx, step, &kind);
         }
         if !step.releases.is_empty() {
-            let mut inherited = Choices::default();
+            let mut inherited = RowChoices::default();
             self.views
                 .iter()
                 .for_each(|view| inherited.merge(&view.rows));
@@ -143,7 +143,7 @@ impl ScenarioChecker<'_, '_> {
     }
 
     /// Types a step that has its own body.
-    fn own_step(&self, step: &StepUse, input: usize) -> Option<StepOutput> {
+    fn own_step(&self, step: &StepUse, input: usize) -> Option<TypedStep> {
         if let Some(arg) = step.args.items.first() {
             let place = self
                 .ctx
@@ -191,7 +191,7 @@ impl ScenarioChecker<'_, '_> {
             self.bindings_of(&step.body),
             on_fail,
         );
-        Some(StepOutput {
+        Some(TypedStep {
             cols,
             rows: choices,
             quarantines,
@@ -211,7 +211,12 @@ impl ScenarioChecker<'_, '_> {
         variables.chain(self.ctx.functions(body.sql())).collect()
     }
 
-    fn own_select(&self, step: &StepUse, sql: &Sql, input: &View) -> Option<StepOutput> {
+    fn own_select(
+        &self,
+        step: &StepUse,
+        sql: &SpannedSql,
+        input: &ScenarioView,
+    ) -> Option<TypedStep> {
         if self.reads_broken_view(&sql.text, input) {
             return None;
         }
@@ -237,7 +242,7 @@ impl ScenarioChecker<'_, '_> {
         self.check_clock(typed.clock);
         let min_group = step.min_group.as_ref().filter(|_| !typed.is_broken);
         // Which groups are large enough depends on the values that tell their members apart.
-        let mut members = Labels::default();
+        let mut members = PrivacyLabels::default();
         if let Some(floor) = min_group {
             let schemas: Vec<_> = views
                 .iter()
@@ -287,7 +292,7 @@ impl ScenarioChecker<'_, '_> {
             on_fail,
             min_group: min_group.map(|floor| floor.value.clone()),
         });
-        Some(StepOutput {
+        Some(TypedStep {
             cols: typed.cols,
             rows,
             quarantines,
@@ -298,8 +303,8 @@ impl ScenarioChecker<'_, '_> {
     }
 
     /// What chose the rows of a `select`: its own conditions, and those of the views that it reads.
-    pub(crate) fn rows_of_select(&self, typed: &TypedSelect, input: &View) -> Choices {
-        let mut rows = Choices::default();
+    pub(crate) fn rows_of_select(&self, typed: &TypedSelect, input: &ScenarioView) -> RowChoices {
+        let mut rows = RowChoices::default();
         for name in &typed.views {
             let view = if name == "input" {
                 Some(input)
@@ -312,7 +317,7 @@ impl ScenarioChecker<'_, '_> {
         rows
     }
 
-    fn reusable_step(&mut self, step: &StepUse, input: usize) -> Option<StepOutput> {
+    fn reusable_step(&mut self, step: &StepUse, input: usize) -> Option<TypedStep> {
         let entry = find_definition(self.ctx, self.file, self.scenario, step)?;
         let view = self.views.get(input)?;
         if view.is_broken {
@@ -338,7 +343,7 @@ impl ScenarioChecker<'_, '_> {
         let mut applied = apply_signature(self.ctx, (&entry, flow), step, &view.cols, &views)?;
         let name = step.view();
         let place = self.ctx.place(step.range);
-        let mut rows = Choices::default();
+        let mut rows = RowChoices::default();
         let tables = applied
             .tables
             .iter()
@@ -378,7 +383,7 @@ impl ScenarioChecker<'_, '_> {
             });
         }
         rows.merge(&applied.choices);
-        Some(StepOutput {
+        Some(TypedStep {
             cols: applied.cols,
             rows,
             quarantines: on_fail == OnFail::Quarantine,
@@ -406,7 +411,7 @@ impl ScenarioChecker<'_, '_> {
     }
 
     /// Whether a query names a view that could not be typed. Errors of the query would be follow-up errors.
-    fn reads_broken_view(&self, sql: &str, input: &View) -> bool {
+    fn reads_broken_view(&self, sql: &str, input: &ScenarioView) -> bool {
         let words: Vec<&str> = sql
             .split(|c: char| !(c.is_alphanumeric() || c == '_'))
             .collect();

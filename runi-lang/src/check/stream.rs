@@ -3,7 +3,7 @@
 use super::column::{find, schema};
 use super::query::select;
 use super::scenario::ScenarioChecker;
-use crate::ast::{StepUse, Window};
+use crate::ast::{StepUse, WindowTag};
 use runi_model::diagnostics::streams::{not_in_stream, unbounded_step};
 use runi_model::ir::{
     EventTime, NodeKind, QueryNode, RowAction, RowsNode, Stream, StreamSource, StreamWindow,
@@ -14,13 +14,13 @@ use runi_model::sql::{Flow, QueryFlow, Role, Unbounded};
 use std::collections::BTreeMap;
 
 /// What is known about a stream so far.
-pub(crate) struct Streaming {
+pub(crate) struct StreamFacts {
     pub(crate) stream: Stream,
     /// One for each view. `None` after an error.
     pub(crate) flows: Vec<Option<Flow>>,
 }
 
-impl Streaming {
+impl StreamFacts {
     pub(super) fn kind(&self) -> Option<&WindowKind> {
         self.stream.window.as_ref().map(|window| &window.kind)
     }
@@ -112,13 +112,13 @@ impl ScenarioChecker<'_, '_> {
                 time,
             }));
         }
-        self.streaming = Some(Streaming {
+        self.streaming = Some(StreamFacts {
             stream: Stream { sources, window },
             flows,
         });
     }
 
-    fn check_window(&self, window: &Window, may_be_null: bool) {
+    fn check_window(&self, window: &WindowTag, may_be_null: bool) {
         if let Some(late) = window
             .late
             .as_ref()
@@ -192,7 +192,7 @@ impl ScenarioChecker<'_, '_> {
 
     fn query_flow(
         &self,
-        streaming: &mut Streaming,
+        streaming: &mut StreamFacts,
         query: &QueryNode,
     ) -> Result<Option<Flow>, Unbounded> {
         let (mut views, mut names) = (Vec::new(), BTreeMap::new());
@@ -221,7 +221,7 @@ impl ScenarioChecker<'_, '_> {
 }
 
 /// `None` if the window has no length, which is reported elsewhere.
-fn stream_window(window: &Window, source: &str) -> Option<StreamWindow> {
+fn stream_window(window: &WindowTag, source: &str) -> Option<StreamWindow> {
     let kind = match (window.session, window.length) {
         (Some(gap), _) => WindowKind::Session {
             gap,

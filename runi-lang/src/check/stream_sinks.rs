@@ -2,12 +2,12 @@
 
 use super::column::find;
 use super::followers::{self, follows_table};
-use super::location::Mode;
+use super::location::SinkMode;
 use super::scenario::ScenarioChecker;
-use super::since::Since;
+use super::since::SinceArgument;
 use super::sinks::CheckedSink;
-use super::stream::{Streaming, only_joined};
-use crate::ast::Sink;
+use super::stream::{StreamFacts, only_joined};
+use crate::ast::SinkTag;
 use runi_model::contract::{Contract, Duplicates};
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::streams::{not_in_stream, sink_of_stream, unbounded_step};
@@ -28,7 +28,7 @@ pub(super) fn check(
     if follows_table(checker) && !followers::check(checker, sinks, inputs) {
         return;
     }
-    let rules = Rules { checker, streaming };
+    let rules = StreamSinkChecker { checker, streaming };
     rules.tags();
     rules.sources();
     for (step, at) in checker.scenario.steps.iter().zip(&checker.step_views) {
@@ -52,12 +52,12 @@ pub(super) fn check(
     }
 }
 
-struct Rules<'r, 'w, 'a> {
+struct StreamSinkChecker<'r, 'w, 'a> {
     checker: &'r ScenarioChecker<'w, 'a>,
-    streaming: &'r Streaming,
+    streaming: &'r StreamFacts,
 }
 
-impl Rules<'_, '_, '_> {
+impl StreamSinkChecker<'_, '_, '_> {
     fn refuse(&self, range: TextRange, message: &str, help: &str) {
         self.checker
             .ctx
@@ -109,7 +109,7 @@ impl Rules<'_, '_, '_> {
                     "write `since=` instead of `stream=true`",
                 );
             } else if endpoint.previous
-                || matches!(endpoint.since, Some(Since::Column(_)))
+                || matches!(endpoint.since, Some(SinceArgument::Column(_)))
                 || endpoint.since.is_some() && !endpoint.is_stream
             {
                 let help = "remove `since=` or `type=previous`; for new files, write `stream=true`";
@@ -274,7 +274,7 @@ impl Rules<'_, '_, '_> {
         }
     }
 
-    fn sink(&self, sink: &Sink, checked: &CheckedSink, node: &SinkNode, input: Option<usize>) {
+    fn sink(&self, sink: &SinkTag, checked: &CheckedSink, node: &SinkNode, input: Option<usize>) {
         let ctx = self.checker.ctx;
         let refuse = |message: &str, help: &str| {
             ctx.emit(sink_of_stream(ctx.place(sink.range), message, help))
@@ -298,7 +298,7 @@ impl Rules<'_, '_, '_> {
             }
             return;
         }
-        if !is_log && mode == Mode::Overwrite {
+        if !is_log && mode == SinkMode::Overwrite {
             let help = if node.location.format.is_table() {
                 "write `mode=append` or `mode=merge`"
             } else {
@@ -326,7 +326,7 @@ impl Rules<'_, '_, '_> {
                 );
             }
         }
-        if mode == Mode::Replace && !self.is_bounded(flow, node.mode.key()) {
+        if mode == SinkMode::Replace && !self.is_bounded(flow, node.mode.key()) {
             refuse(
                 "a batch would replace the rows of earlier ones",
                 &self.add_window("`by=`"),
@@ -343,7 +343,7 @@ impl Rules<'_, '_, '_> {
                 .any(|key| key.columns == columns && key.duplicates == Duplicates::KeepLast)
         };
         let is_merged = |columns: &[String]| {
-            mode == Mode::Merge && node.mode.key() == columns && keeps_last(columns)
+            mode == SinkMode::Merge && node.mode.key() == columns && keeps_last(columns)
         };
         let merged = contract
             .keys
@@ -365,7 +365,7 @@ impl Rules<'_, '_, '_> {
         }
         let is_checked = |key: &[String]| self.is_bounded(flow, key) || is_merged(key);
         let key = node.mode.key();
-        if mode == Mode::Merge && !is_checked(key) {
+        if mode == SinkMode::Merge && !is_checked(key) {
             let help = format!(
                 "let the last row of each key count: `@key({}, duplicates=keep_last)`",
                 key.join(", ")

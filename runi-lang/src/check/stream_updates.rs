@@ -1,7 +1,7 @@
 //! `late=update`: each sink has to replace all rows of a window, also those of groups that a late row removes.
 
 use super::column::{TracedColumn, find};
-use super::location::Mode;
+use super::location::SinkMode;
 use super::scenario::ScenarioChecker;
 use super::sinks::CheckedSink;
 use runi_model::diagnostics::streams::sink_of_stream;
@@ -51,7 +51,7 @@ pub(super) fn check(
 /// The role of the column by which a sink replaces its rows. `cols` are those of its input.
 fn edge(
     sink: &SinkNode,
-    mode: Mode,
+    mode: SinkMode,
     roles: &BTreeMap<String, Role>,
     cols: &[TracedColumn],
 ) -> Result<Role, Unbounded> {
@@ -68,7 +68,9 @@ fn edge(
         .collect();
     let is_table = sink.location.format.is_table();
     let by = edges.iter().find(|(column, _)| {
-        is_table && mode == Mode::Replace && sink.mode.key() == std::slice::from_ref(&column.name)
+        is_table
+            && mode == SinkMode::Replace
+            && sink.mode.key() == std::slice::from_ref(&column.name)
     });
     let Some((column, role)) = by else {
         let name = edges

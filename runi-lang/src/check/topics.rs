@@ -1,15 +1,15 @@
 //! The keys and the columns of topics.
 
 use super::column::{TracedColumn, find, names};
-use super::ctx::Ctx;
-use super::location::Endpoint;
+use super::ctx::CheckContext;
+use super::location::ResolvedEndpoint;
 use runi_model::contract::Mask;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
 use runi_model::ir::{Format, MessageFormat, SinkColumn, Topic};
 use runi_model::types::DataType;
 
-fn topic(endpoint: &Endpoint) -> Option<&Topic> {
+fn topic(endpoint: &ResolvedEndpoint) -> Option<&Topic> {
     if let Format::Kafka(topic) = &endpoint.location.as_ref()?.format {
         Some(topic)
     } else {
@@ -20,8 +20,8 @@ fn topic(endpoint: &Endpoint) -> Option<&Topic> {
 /// Reports fields that cannot hold their part of a message, and a `key=` that the contract lacks, or whose sensitive values would also be in
 /// a field without a label.
 pub(crate) fn check_source(
-    ctx: &Ctx<'_>,
-    endpoint: &Endpoint,
+    ctx: &CheckContext<'_>,
+    endpoint: &ResolvedEndpoint,
     cols: &[TracedColumn],
     place: &Place,
 ) {
@@ -76,8 +76,8 @@ fn wanted_type(field: &str, ty: &DataType) -> Option<&'static str> {
 
 /// Reports what a topic cannot hold. `cols` reach the sink, and `written` are those that it writes.
 pub(crate) fn check_sink(
-    ctx: &Ctx<'_>,
-    endpoint: &Endpoint,
+    ctx: &CheckContext<'_>,
+    endpoint: &ResolvedEndpoint,
     cols: &[TracedColumn],
     written: &[SinkColumn],
     place: &Place,

@@ -1,11 +1,11 @@
 //! What the check of a scenario knows about its sources and steps, also if it has errors.
 
-use super::api::{Lookup, StepEntry};
+use super::api::{StepEntry, WorkspaceLookup};
 use super::column::TracedColumn;
-use super::ctx::Ctx;
+use super::ctx::CheckContext;
 use super::resolve::find_definition;
 use super::scenario::ScenarioChecker;
-use crate::ast::{FeatureFile, Scenario, StepUse};
+use crate::ast::{FeatureFile, ScenarioDef, StepUse};
 use runi_model::sql::{ColumnRef, Influence, SqlEngine};
 use std::sync::Arc;
 
@@ -27,11 +27,11 @@ pub(crate) struct ColumnFacts {
 pub(crate) fn columns_of_views(
     path: &str,
     file: &FeatureFile,
-    scenario: &Scenario,
-    lookup: &dyn Lookup,
+    scenario: &ScenarioDef,
+    lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
 ) -> Vec<Vec<ColumnFacts>> {
-    let ctx = Ctx::new(path, lookup, engine);
+    let ctx = CheckContext::new(path, lookup, engine);
     let checker = ScenarioChecker::run(&ctx, file, scenario, false, &|_| 0);
     checker
         .views
@@ -40,7 +40,7 @@ pub(crate) fn columns_of_views(
         .collect()
 }
 
-fn facts(col: &TracedColumn, scenario: &Scenario) -> ColumnFacts {
+fn facts(col: &TracedColumn, scenario: &ScenarioDef) -> ColumnFacts {
     let field = col
         .origins
         .keys()
@@ -86,11 +86,16 @@ fn facts(col: &TracedColumn, scenario: &Scenario) -> ColumnFacts {
 pub(crate) fn definition_of(
     path: &str,
     file: &FeatureFile,
-    (scenario, step): (&Scenario, &StepUse),
-    lookup: &dyn Lookup,
+    (scenario, step): (&ScenarioDef, &StepUse),
+    lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
 ) -> Option<Arc<StepEntry>> {
-    step.body
-        .is_empty()
-        .then(|| find_definition(&Ctx::new(path, lookup, engine), file, scenario, step))?
+    step.body.is_empty().then(|| {
+        find_definition(
+            &CheckContext::new(path, lookup, engine),
+            file,
+            scenario,
+            step,
+        )
+    })?
 }

@@ -4,10 +4,10 @@
 //! rows. For all three, `window_start <= event time < window_end`. A row without an event time is kept once, with null for both.
 
 use super::column::{TracedColumn, find, names};
-use super::ctx::Ctx;
+use super::ctx::CheckContext;
 use super::scenario::ScenarioChecker;
 use super::steps::actions_node;
-use crate::ast::Window;
+use crate::ast::WindowTag;
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::names::unknown_column;
 use runi_model::diagnostics::types;
@@ -36,7 +36,7 @@ impl ScenarioChecker<'_, '_> {
 
     /// Adds a node after the source that has the event time. It is not part of the source, because a source has exactly the columns of its
     /// contract.
-    fn add_window(&mut self, window: &Window) {
+    fn add_window(&mut self, window: &WindowTag) {
         let on = window.on.as_ref().map(|on| on.value.as_str());
         let at = self
             .views
@@ -98,8 +98,8 @@ impl ScenarioChecker<'_, '_> {
 
 /// Checks a window and adds its two columns to `cols`, those of `node`. Returns what computes them; `None` after an error.
 fn add_columns(
-    ctx: &Ctx<'_>,
-    window: &Window,
+    ctx: &CheckContext<'_>,
+    window: &WindowTag,
     node: NodeId,
     cols: &mut Vec<TracedColumn>,
 ) -> Option<NodeKind> {
@@ -206,7 +206,7 @@ fn add_columns(
 }
 
 /// Reports invalid durations.
-fn check_durations(ctx: &Ctx<'_>, window: &Window) {
+fn check_durations(ctx: &CheckContext<'_>, window: &WindowTag) {
     let report = |message: &str, help: &str| {
         ctx.emit(types::bad_window(ctx.place(window.range), message, help))
     };
@@ -248,7 +248,7 @@ fn hops(length: Duration, every: Duration) -> u64 {
 }
 
 /// The type of the event time, with milliseconds if the window needs them.
-fn column_type(window: &Window, event: Option<&TracedColumn>) -> DataType {
+fn column_type(window: &WindowTag, event: Option<&TracedColumn>) -> DataType {
     let whole_seconds = [window.length, window.every, window.session]
         .iter()
         .flatten()
@@ -271,7 +271,7 @@ fn column_type(window: &Window, event: Option<&TracedColumn>) -> DataType {
 
 /// `event` is the SQL of the event time.
 fn computation(
-    window: &Window,
+    window: &WindowTag,
     node: NodeId,
     event: String,
     input: &[String],

@@ -1,13 +1,13 @@
 //! How a sink changes its target: `mode=`, `by=`, `delete=` and `partition=`.
 
 use super::ContractEntry;
-use super::choices::Choices;
+use super::choices::RowChoices;
 use super::column::{TracedColumn, find, labels_of_failure, labels_of_value, names, schema};
-use super::location::{Endpoint, Mode};
+use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
 use super::sources::is_never_null;
 use super::steps::actions_node;
-use crate::ast::{Sink, SinkRoute, Sql};
+use crate::ast::{SinkRoute, SinkTag, SpannedSql};
 use runi_model::contract::{Contract, Duplicates, Field, Mask, OnFail};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::{connector_argument, unknown_column};
@@ -19,11 +19,11 @@ use runi_model::types::DataType;
 /// The mode of a sink. `rows` gets what decides by sensitive data which rows the target has. After an error, the mode is not complete.
 pub(crate) fn write_mode(
     checker: &ScenarioChecker<'_, '_>,
-    sink: &Sink,
-    endpoint: &Endpoint,
+    sink: &SinkTag,
+    endpoint: &ResolvedEndpoint,
     entry: Option<&ContractEntry>,
     cols: &[TracedColumn],
-    rows: &mut Choices,
+    rows: &mut RowChoices,
 ) -> WriteMode {
     let ctx = checker.ctx;
     let place_of = |argument: &str| {
@@ -32,7 +32,7 @@ pub(crate) fn write_mode(
             .map_or_else(|| ctx.place(sink.range), |value| ctx.place(value.range))
     };
     let delete = sink.args.named("delete").and_then(|value| {
-        let sql = Sql {
+        let sql = SpannedSql {
             text: value.value.as_str().to_owned(),
             range: value.range,
         };
@@ -64,9 +64,11 @@ pub(crate) fn write_mode(
     let mode = place_of("mode");
     let contract = entry.map(|entry| &entry.binding.contract);
     match endpoint.mode {
-        Mode::Append => WriteMode::Append,
-        Mode::Overwrite => WriteMode::OVERWRITE,
-        Mode::Replace | Mode::Merge | Mode::History if sink.route == SinkRoute::Invalid => {
+        SinkMode::Append => WriteMode::Append,
+        SinkMode::Overwrite => WriteMode::OVERWRITE,
+        SinkMode::Replace | SinkMode::Merge | SinkMode::History
+            if sink.route == SinkRoute::Invalid =>
+        {
             ctx.emit(connector_argument(
                 mode,
                 "the quarantine has no key, so its rows can only be added",
@@ -75,12 +77,12 @@ pub(crate) fn write_mode(
             WriteMode::Append
         }
         // The function `partition` checks these columns.
-        Mode::Replace if endpoint.has_partition_files() => WriteMode::Replace {
+        SinkMode::Replace if endpoint.has_partition_files() => WriteMode::Replace {
             by: endpoint.partition.clone(),
             delete: None,
             order: None,
         },
-        Mode::Replace => {
+        SinkMode::Replace => {
             let by = replaced_by(checker, sink, endpoint, entry, cols);
             // The rows of the table that have these values are removed.
             by.iter()
@@ -92,7 +94,7 @@ pub(crate) fn write_mode(
                 order: None,
             }
         }
-        Mode::Merge => {
+        SinkMode::Merge => {
             let keys = contract.into_iter().flat_map(|contract| &contract.keys);
             let order = keys
                 .filter(|key| key.primary && key.duplicates == Duplicates::KeepLast)
@@ -103,7 +105,7 @@ pub(crate) fn write_mode(
                 order,
             }
         }
-        Mode::History => {
+        SinkMode::History => {
             let by = key(checker, "history", contract, &mode)
                 .and_then(|key| versioned_key(checker, key, contract?, &mode));
             // A version without a change is left out, so the number of versions shows how often a value has changed. Masked values show
@@ -135,8 +137,8 @@ pub(crate) fn write_mode(
 /// The columns of `by=`, or else of `partition=`, which every row must have.
 fn replaced_by(
     checker: &ScenarioChecker<'_, '_>,
-    sink: &Sink,
-    endpoint: &Endpoint,
+    sink: &SinkTag,
+    endpoint: &ResolvedEndpoint,
     entry: Option<&ContractEntry>,
     cols: &[TracedColumn],
 ) -> Vec<String> {
@@ -215,11 +217,11 @@ fn replaced_by(
 /// The columns of `partition=`, whose values are the names of directories. `rows` is as in [`write_mode`].
 pub(crate) fn partition(
     checker: &ScenarioChecker<'_, '_>,
-    sink: &Sink,
-    endpoint: &Endpoint,
+    sink: &SinkTag,
+    endpoint: &ResolvedEndpoint,
     entry: Option<&ContractEntry>,
     cols: &[TracedColumn],
-    rows: &mut Choices,
+    rows: &mut RowChoices,
 ) -> Vec<String> {
     // The environment can set the argument, or choose a type without partitions.
     let place = checker.ctx.place(
@@ -290,7 +292,7 @@ pub(crate) fn partition(
 /// Reports a column that cannot name the directories of files. A table finds its files by its log instead.
 fn check_directory(
     checker: &ScenarioChecker<'_, '_>,
-    mode: Mode,
+    mode: SinkMode,
     name: &str,
     mask: Option<&Mask>,
     place: &Place,
@@ -304,7 +306,7 @@ fn check_directory(
             message,
             "rename the column",
         ));
-    } else if mode == Mode::Replace && mask.is_some_and(|mask| !mask.is_keyed()) {
+    } else if mode == SinkMode::Replace && mask.is_some_and(|mask| !mask.is_keyed()) {
         let message =
             format!("`{name}` is masked, so `mode=replace` cannot find the partitions to replace");
         checker.ctx.emit(connector_argument(
@@ -436,7 +438,7 @@ fn versioned_key(
 /// For `mode=history`, adds the end of each version, which the sink computes. Returns the node with this column.
 pub(crate) fn add_end(
     checker: &mut ScenarioChecker<'_, '_>,
-    sink: &Sink,
+    sink: &SinkTag,
     name: &str,
     entry: &ContractEntry,
     input: NodeId,

@@ -1,8 +1,8 @@
 //! Gives checks access to other files through queries, and records what they looked up.
 
-use super::{Db, Name, World, contract, contract_names, step_names, steps};
+use super::{Db, InternedName, WorkspaceInput, contract, contract_names, step_names, steps};
 use crate::ast::StepDef;
-use crate::check::{ContractEntry, Lookup, StepEntry, StepKey};
+use crate::check::{ContractEntry, StepEntry, StepKey, WorkspaceLookup};
 use crate::workspace::{Environment, Herd};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// Something that a check looked up in other files.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Dependency {
+pub enum LookupDependency {
     /// The contract with this name.
     Contract(String),
     /// The steps with this name.
@@ -21,20 +21,20 @@ pub enum Dependency {
 
 pub(super) struct DbLookup<'db> {
     db: &'db dyn Db,
-    world: World,
-    dependencies: Mutex<BTreeSet<Dependency>>,
+    world: WorkspaceInput,
+    dependencies: Mutex<BTreeSet<LookupDependency>>,
 }
 
 impl<'db> DbLookup<'db> {
     pub(super) fn new(db: &'db dyn Db) -> Self {
         Self {
             db,
-            world: World::get(db),
+            world: WorkspaceInput::get(db),
             dependencies: Mutex::default(),
         }
     }
 
-    pub(super) fn into_dependencies(self) -> Vec<Dependency> {
+    pub(super) fn into_dependencies(self) -> Vec<LookupDependency> {
         self.dependencies
             .into_inner()
             .unwrap_or_else(PoisonError::into_inner)
@@ -42,29 +42,29 @@ impl<'db> DbLookup<'db> {
             .collect()
     }
 
-    fn record(&self, dependency: Dependency) {
+    fn record(&self, dependency: LookupDependency) {
         runi_model::lock(&self.dependencies).insert(dependency);
     }
 }
 
-impl Lookup for DbLookup<'_> {
+impl WorkspaceLookup for DbLookup<'_> {
     fn contract(&self, name: &str) -> Option<ContractEntry> {
-        self.record(Dependency::Contract(name.to_owned()));
-        contract(self.db, Name::new(self.db, name)).clone()
+        self.record(LookupDependency::Contract(name.to_owned()));
+        contract(self.db, InternedName::new(self.db, name)).clone()
     }
 
     fn contract_names(&self) -> Vec<String> {
-        self.record(Dependency::ContractNames);
+        self.record(LookupDependency::ContractNames);
         contract_names(self.db).clone()
     }
 
     fn steps(&self, name: &str) -> Vec<Arc<StepEntry>> {
-        self.record(Dependency::Steps(name.to_owned()));
-        steps(self.db, Name::new(self.db, name)).clone()
+        self.record(LookupDependency::Steps(name.to_owned()));
+        steps(self.db, InternedName::new(self.db, name)).clone()
     }
 
     fn step_names(&self) -> Vec<String> {
-        self.record(Dependency::StepNames);
+        self.record(LookupDependency::StepNames);
         step_names(self.db).clone()
     }
 

@@ -13,16 +13,16 @@
 mod lookup;
 mod stats;
 
-pub use lookup::Dependency;
-pub use stats::Counts;
+pub use lookup::LookupDependency;
+pub use stats::QueryCounts;
 
 use crate::check::{
-    Checked, ContractEntry, StepEntry, StepFlows, check_contract, check_feature, step_flows,
+    CheckedFeature, ContractEntry, StepEntry, StepFlows, check_contract, check_feature, step_flows,
 };
-use crate::lower::{Items, Model, read_model};
+use crate::lower::{Items, LoweredFile, read_model};
 use crate::syntax::FileKind;
-use crate::workspace::index::{Index, Space};
-use crate::workspace::summary::Summary;
+use crate::workspace::index::{ExportNamespace, WorkspaceIndex};
+use crate::workspace::summary::FileSummary;
 use crate::workspace::{Environment, Herd};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::syntax::{UNCLOSED_BRACKET, UNCLOSED_QUOTE};
@@ -35,10 +35,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
 /// Herds by name.
-pub type Herds = BTreeMap<String, Arc<Herd>>;
+pub type HerdsByName = BTreeMap<String, Arc<Herd>>;
 
 #[salsa::input(debug)]
-pub struct File {
+pub struct FileInput {
     /// Relative to the root. Never changes.
     pub path: Arc<str>,
     /// Never changes.
@@ -49,15 +49,15 @@ pub struct File {
 
 /// The inputs that all files share.
 #[salsa::input(singleton)]
-pub struct World {
+pub struct WorkspaceInput {
     /// The exported names and the summaries of their files.
-    pub index: Arc<Index>,
+    pub index: Arc<WorkspaceIndex>,
     pub environment: Arc<Environment>,
-    pub herds: Arc<Herds>,
+    pub herds: Arc<HerdsByName>,
 }
 
 #[salsa::interned]
-struct Name<'db> {
+struct InternedName<'db> {
     text: String,
 }
 
@@ -66,33 +66,33 @@ struct Name<'db> {
 pub trait Db: salsa::Database {
     /// Types SQL. `None` until the first check needs it.
     fn engine(&self) -> Option<&dyn SqlEngine>;
-    fn counters(&self) -> &Mutex<Counts>;
+    fn counters(&self) -> &Mutex<QueryCounts>;
 }
 
 #[salsa::db]
 #[derive(Clone, Default)]
-pub struct Database {
+pub struct CompilerDatabase {
     storage: salsa::Storage<Self>,
     engine: Arc<OnceLock<Arc<dyn SqlEngine>>>,
     /// Shared by its clones.
-    counters: Arc<Mutex<Counts>>,
+    counters: Arc<Mutex<QueryCounts>>,
 }
 
 #[salsa::db]
-impl salsa::Database for Database {}
+impl salsa::Database for CompilerDatabase {}
 
 #[salsa::db]
-impl Db for Database {
+impl Db for CompilerDatabase {
     fn engine(&self) -> Option<&dyn SqlEngine> {
         self.engine.get().map(AsRef::as_ref)
     }
 
-    fn counters(&self) -> &Mutex<Counts> {
+    fn counters(&self) -> &Mutex<QueryCounts> {
         &self.counters
     }
 }
 
-impl std::fmt::Debug for Database {
+impl std::fmt::Debug for CompilerDatabase {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Database")
             .field("counts", &self.counts())
@@ -100,7 +100,7 @@ impl std::fmt::Debug for Database {
     }
 }
 
-impl Database {
+impl CompilerDatabase {
     /// Returns the engine. `make` creates it on the first call.
     pub fn engine_or(&self, make: impl FnOnce() -> Arc<dyn SqlEngine>) -> Arc<dyn SqlEngine> {
         Arc::clone(self.engine.get_or_init(make))
@@ -108,25 +108,25 @@ impl Database {
 
     /// How often each query ran so far.
     #[must_use]
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> QueryCounts {
         *lock(&self.counters)
     }
 }
 
 /// The model of a file. Salsa does not compare it, because nearly every edit changes it; [`summary`] is compared instead.
 #[salsa::tracked(no_eq)]
-pub fn model(db: &dyn Db, file: File) -> Arc<Model> {
+pub fn model(db: &dyn Db, file: FileInput) -> Arc<LoweredFile> {
     lock(db.counters()).parsed += 1;
     Arc::new(read_model(file.path(db), file.kind(db), file.text(db)))
 }
 
 /// The part of a file that other files can see.
 #[salsa::tracked]
-pub fn summary(db: &dyn Db, file: File) -> Arc<Summary> {
+pub fn summary(db: &dyn Db, file: FileInput) -> Arc<FileSummary> {
     lock(db.counters()).summarised += 1;
     Arc::new(match &model(db, file).items {
-        Items::Contracts(contracts) => Summary::of_contracts(contracts),
-        Items::Feature(feature) => Summary::of_feature(file.path(db), feature),
+        Items::Contracts(contracts) => FileSummary::of_contracts(contracts),
+        Items::Feature(feature) => FileSummary::of_feature(file.path(db), feature),
     })
 }
 
@@ -134,21 +134,21 @@ pub fn summary(db: &dyn Db, file: File) -> Arc<Summary> {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FileCheck {
     /// Places in other files are given as names of items.
-    pub checked: Checked,
+    pub checked: CheckedFeature,
     /// Everything in other files that the result depends on, sorted.
-    pub dependencies: Vec<Dependency>,
+    pub dependencies: Vec<LookupDependency>,
 }
 
 /// Checks one file. Without an engine, the result contains only the problems of parsing and lowering.
 #[salsa::tracked]
-pub fn check(db: &dyn Db, file: File) -> Arc<FileCheck> {
+pub fn check(db: &dyn Db, file: FileInput) -> Arc<FileCheck> {
     lock(db.counters()).checked += 1;
     let path: &str = file.path(db);
     let model = model(db, file);
     let Some(engine) = db.engine() else {
-        let checked = Checked {
+        let checked = CheckedFeature {
             diagnostics: model.diagnostics.clone(),
-            ..Checked::default()
+            ..CheckedFeature::default()
         };
         return Arc::new(FileCheck {
             checked,
@@ -157,9 +157,9 @@ pub fn check(db: &dyn Db, file: File) -> Arc<FileCheck> {
     };
     let lookup = lookup::DbLookup::new(db);
     let mut checked = match &model.items {
-        Items::Contracts(contracts) => Checked {
+        Items::Contracts(contracts) => CheckedFeature {
             diagnostics: check_contract(path, contracts, &lookup, engine),
-            ..Checked::default()
+            ..CheckedFeature::default()
         },
         Items::Feature(feature) => check_feature(path, feature, &lookup, engine),
     };
@@ -177,7 +177,7 @@ pub fn check(db: &dyn Db, file: File) -> Arc<FileCheck> {
 
 /// How the outputs of the reusable steps of a file depend on what they read. Empty without an engine.
 #[salsa::tracked]
-pub fn flows(db: &dyn Db, file: File) -> Vec<Arc<StepFlows>> {
+pub fn flows(db: &dyn Db, file: FileInput) -> Vec<Arc<StepFlows>> {
     let (Items::Feature(feature), Some(engine)) = (&model(db, file).items, db.engine()) else {
         return Vec::new();
     };
@@ -214,35 +214,39 @@ fn follows_from_unclosed(error: &Diagnostic, reported: &[Diagnostic], text: &str
 
 /// The contract with this name; if there are several, the first by path.
 #[salsa::tracked]
-fn contract<'db>(db: &'db dyn Db, name: Name<'db>) -> Option<ContractEntry> {
-    World::get(db).index(db).contract(name.text(db))
+fn contract<'db>(db: &'db dyn Db, name: InternedName<'db>) -> Option<ContractEntry> {
+    WorkspaceInput::get(db).index(db).contract(name.text(db))
 }
 
 /// The reusable steps with this name, by path and order in the file.
 #[salsa::tracked]
-fn steps<'db>(db: &'db dyn Db, name: Name<'db>) -> Vec<Arc<StepEntry>> {
-    World::get(db).index(db).steps(name.text(db))
+fn steps<'db>(db: &'db dyn Db, name: InternedName<'db>) -> Vec<Arc<StepEntry>> {
+    WorkspaceInput::get(db).index(db).steps(name.text(db))
 }
 
 #[salsa::tracked]
 fn contract_names(db: &dyn Db) -> Vec<String> {
-    World::get(db).index(db).names(Space::Contract)
+    WorkspaceInput::get(db)
+        .index(db)
+        .names(ExportNamespace::Contract)
 }
 
 #[salsa::tracked]
 fn step_names(db: &dyn Db) -> Vec<String> {
-    World::get(db).index(db).names(Space::Step)
+    WorkspaceInput::get(db)
+        .index(db)
+        .names(ExportNamespace::Step)
 }
 
 /// Creates or updates the shared inputs. Equal values are not set, because salsa counts every set as a change.
 pub fn set_world(
-    db: &mut Database,
-    index: &Arc<Index>,
+    db: &mut CompilerDatabase,
+    index: &Arc<WorkspaceIndex>,
     environment: &Arc<Environment>,
-    herds: &Arc<Herds>,
+    herds: &Arc<HerdsByName>,
 ) {
-    let Some(world) = World::try_get(db) else {
-        let _ = World::builder(
+    let Some(world) = WorkspaceInput::try_get(db) else {
+        let _ = WorkspaceInput::builder(
             Arc::clone(index),
             Arc::clone(environment),
             Arc::clone(herds),
@@ -272,8 +276,13 @@ pub fn set_world(
 }
 
 #[must_use]
-pub fn add_file(db: &Database, path: &Arc<str>, kind: FileKind, text: Arc<str>) -> File {
-    File::builder(Arc::clone(path), kind, text)
+pub fn add_file(
+    db: &CompilerDatabase,
+    path: &Arc<str>,
+    kind: FileKind,
+    text: Arc<str>,
+) -> FileInput {
+    FileInput::builder(Arc::clone(path), kind, text)
         .path_durability(Durability::NEVER_CHANGE)
         .kind_durability(Durability::NEVER_CHANGE)
         .text_durability(Durability::LOW)
@@ -281,7 +290,7 @@ pub fn add_file(db: &Database, path: &Arc<str>, kind: FileKind, text: Arc<str>) 
 }
 
 /// Replaces the text of a file if it is different.
-pub fn set_text(db: &mut Database, file: File, text: Arc<str>) {
+pub fn set_text(db: &mut CompilerDatabase, file: FileInput, text: Arc<str>) {
     if *file.text(db) != text {
         file.set_text(db).to(text);
     }

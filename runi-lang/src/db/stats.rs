@@ -1,7 +1,7 @@
 //! Counts how often queries run. Tests use them to show that an edit re-runs only what it must.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Counts {
+pub struct QueryCounts {
     /// Files that were parsed and lowered.
     pub parsed: usize,
     /// Summaries that were computed.
@@ -10,7 +10,7 @@ pub struct Counts {
     pub checked: usize,
 }
 
-impl Counts {
+impl QueryCounts {
     /// The difference to `earlier`.
     #[must_use]
     pub fn since(self, earlier: Self) -> Self {

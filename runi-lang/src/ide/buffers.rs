@@ -10,17 +10,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Texts by path.
-pub(super) type Texts = BTreeMap<String, Arc<str>>;
+pub(super) type BufferTexts = BTreeMap<String, Arc<str>>;
 
 #[derive(Debug)]
-pub(super) struct Buffers {
+pub(super) struct EditorBuffers {
     disk: Box<dyn FileTree>,
-    texts: Mutex<Texts>,
+    texts: Mutex<BufferTexts>,
     calls: AtomicUsize,
 }
 
-impl Buffers {
-    pub(super) fn new(disk: Box<dyn FileTree>, texts: Texts) -> Self {
+impl EditorBuffers {
+    pub(super) fn new(disk: Box<dyn FileTree>, texts: BufferTexts) -> Self {
         Self {
             disk,
             texts: Mutex::new(texts),
@@ -28,7 +28,7 @@ impl Buffers {
         }
     }
 
-    pub(super) fn replace(&self, texts: Texts) {
+    pub(super) fn replace(&self, texts: BufferTexts) {
         *self.texts() = texts;
     }
 
@@ -37,7 +37,7 @@ impl Buffers {
         self.calls.load(Ordering::Relaxed)
     }
 
-    fn texts(&self) -> MutexGuard<'_, Texts> {
+    fn texts(&self) -> MutexGuard<'_, BufferTexts> {
         runi_model::lock(&self.texts)
     }
 
@@ -56,7 +56,7 @@ fn stat_of(text: &str) -> Stat {
     }
 }
 
-impl FileTree for Buffers {
+impl FileTree for EditorBuffers {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
         let mut entries = self.disk().list(scope)?;
         let texts = self.texts().clone();

@@ -1,12 +1,12 @@
 //! Proposes what can be written at a place. The text around it is unfinished, so the token before the word decides.
 
-use super::document::{Document, arguments, child_text, tag_name, tokens, words};
-use super::scope::{Scope, Table, table_of, written};
-use super::{Analysis, Functions, Kind, vocabulary};
-use crate::ast::{ParamType, Scenario};
-use crate::check::Lookup;
+use super::document::{EditorDocument, arguments, child_text, tag_name, tokens, words};
+use super::scope::{SqlScope, VisibleTable, table_of, written};
+use super::{Functions, OutlineKind, WorkspaceAnalysis, vocabulary};
+use crate::ast::{ParamType, ScenarioDef};
+use crate::check::WorkspaceLookup;
 use crate::lower::Items;
-use crate::syntax::tags::{TagForm, TagPlace, form_of, tags_at};
+use crate::syntax::tags::{TagForm, TagPosition, form_of, tags_at};
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
 use runi_model::ir::ConnectorType;
@@ -23,14 +23,14 @@ pub struct Completions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Completion {
     pub text: String,
-    pub kind: Kind,
+    pub kind: OutlineKind,
     /// A type, or what it means.
     pub detail: String,
     /// The table of a column.
     pub table: Option<String>,
 }
 
-impl Analysis {
+impl WorkspaceAnalysis {
     #[must_use]
     pub fn completions(
         &self,
@@ -98,13 +98,13 @@ impl Analysis {
 }
 
 struct Completer<'d> {
-    document: &'d Document<'d>,
+    document: &'d EditorDocument<'d>,
     offset: TextSize,
     items: Vec<Completion>,
 }
 
 impl<'d> Completer<'d> {
-    fn add(&mut self, kind: Kind, text: impl Into<String>, detail: impl Into<String>) {
+    fn add(&mut self, kind: OutlineKind, text: impl Into<String>, detail: impl Into<String>) {
         self.items.push(Completion {
             text: text.into(),
             kind,
@@ -113,11 +113,11 @@ impl<'d> Completer<'d> {
         });
     }
 
-    fn add_all(&mut self, kind: Kind, texts: impl IntoIterator<Item = impl Into<String>>) {
+    fn add_all(&mut self, kind: OutlineKind, texts: impl IntoIterator<Item = impl Into<String>>) {
         texts.into_iter().for_each(|text| self.add(kind, text, ""));
     }
 
-    fn columns(&mut self, table: &Table) {
+    fn columns(&mut self, table: &VisibleTable) {
         for column in &table.columns {
             let text = written(&column.name);
             let detail = format!(
@@ -131,7 +131,7 @@ impl<'d> Completer<'d> {
             );
             self.items.push(Completion {
                 text,
-                kind: Kind::Column,
+                kind: OutlineKind::Column,
                 detail,
                 table: Some(table.name.clone()),
             });
@@ -148,7 +148,7 @@ impl<'d> Completer<'d> {
             .last()
     }
 
-    fn scenario(&self) -> Option<&'d Scenario> {
+    fn scenario(&self) -> Option<&'d ScenarioDef> {
         let start = self.item()?.text_range().start();
         self.document
             .feature()?
@@ -158,20 +158,22 @@ impl<'d> Completer<'d> {
     }
 
     fn tags(&mut self, line: &str) {
-        let places: &[TagPlace] = match self.item().map(|item| item.kind()) {
+        let places: &[TagPosition] = match self.item().map(|item| item.kind()) {
             Some(SyntaxKind::Contract) if line.is_empty() || line.starts_with('@') => {
-                &[TagPlace::Contract]
+                &[TagPosition::Contract]
             }
-            Some(SyntaxKind::Contract) => &[TagPlace::Field],
-            Some(SyntaxKind::Scenario) => &[TagPlace::Step, TagPlace::Scenario, TagPlace::Above],
+            Some(SyntaxKind::Contract) => &[TagPosition::Field],
+            Some(SyntaxKind::Scenario) => {
+                &[TagPosition::Step, TagPosition::Scenario, TagPosition::Above]
+            }
             Some(SyntaxKind::StepDef) => {
                 // The other tags of steps belong in scenarios.
                 ["when", "then", "do", "on_fail"]
                     .into_iter()
                     .for_each(|name| self.tag(name));
-                &[TagPlace::Above]
+                &[TagPosition::Above]
             }
-            _ => &[TagPlace::Above],
+            _ => &[TagPosition::Above],
         };
         places
             .iter()
@@ -183,7 +185,7 @@ impl<'d> Completer<'d> {
         let text = format!("@{name}");
         if self.items.iter().all(|item| item.text != text) {
             self.add(
-                Kind::Keyword,
+                OutlineKind::Keyword,
                 text,
                 vocabulary::tag(name).map_or("", |tag| tag.meaning),
             );
@@ -224,10 +226,10 @@ impl<'d> Completer<'d> {
             .map(|node| node.kind())
             .filter(|_| parent.kind() == SyntaxKind::Name);
         if parent.kind() == SyntaxKind::Type && line.trim_end().ends_with("table<") {
-            self.add_all(Kind::Contract, self.document.lookup.contract_names());
+            self.add_all(OutlineKind::Contract, self.document.lookup.contract_names());
         } else if parent.kind() == SyntaxKind::ParamDecl && previous.kind() == SyntaxKind::Colon {
             self.add_all(
-                Kind::Value,
+                OutlineKind::Value,
                 types::NAMES.iter().copied().chain(["column", "table"]),
             );
         } else if matches!(declared, Some(SyntaxKind::Field | SyntaxKind::ColumnDecl))
@@ -237,7 +239,7 @@ impl<'d> Completer<'d> {
                     SyntaxKind::Less | SyntaxKind::Comma | SyntaxKind::Colon
                 )
         {
-            self.add_all(Kind::Value, types::NAMES.iter().copied());
+            self.add_all(OutlineKind::Value, types::NAMES.iter().copied());
         }
     }
 
@@ -255,7 +257,7 @@ impl<'d> Completer<'d> {
                 "And",
             ],
         };
-        self.add_all(Kind::Keyword, words.iter().copied());
+        self.add_all(OutlineKind::Keyword, words.iter().copied());
     }
 
     fn argument(&mut self, node: &SyntaxNode, previous: &SyntaxToken) {
@@ -303,7 +305,7 @@ impl<'d> Completer<'d> {
         }
         match (tag.as_str(), previous.kind()) {
             ("references", SyntaxKind::Comma) => {
-                self.add_all(Kind::Contract, self.document.lookup.contract_names())
+                self.add_all(OutlineKind::Contract, self.document.lookup.contract_names())
             }
             (_, SyntaxKind::LParen) | ("key" | "unique", SyntaxKind::Comma) => {
                 self.value(&tag, "", None)
@@ -316,7 +318,7 @@ impl<'d> Completer<'d> {
             .filter(|param| value_of(&param.name).is_none())
         {
             self.add(
-                Kind::Argument,
+                OutlineKind::Argument,
                 format!("{}=", param.name),
                 param.ty.to_string(),
             );
@@ -332,7 +334,7 @@ impl<'d> Completer<'d> {
                 .flat_map(|tag| tag.arguments.split_whitespace()),
         );
         self.add_all(
-            Kind::Argument,
+            OutlineKind::Argument,
             names
                 .filter(|name| value_of(name).is_none())
                 .map(|name| format!("{name}=")),
@@ -342,17 +344,17 @@ impl<'d> Completer<'d> {
     /// `param` is the type of the argument if it is a parameter of a reusable step.
     fn value(&mut self, tag: &str, argument: &str, param: Option<&ParamType>) {
         let document = self.document;
-        self.add_all(Kind::Value, vocabulary::values(tag, argument));
+        self.add_all(OutlineKind::Value, vocabulary::values(tag, argument));
         match (tag, argument, param) {
             ("source" | "sink", "contract", _) | ("contract", "", _) => {
-                self.add_all(Kind::Contract, document.lookup.contract_names())
+                self.add_all(OutlineKind::Contract, document.lookup.contract_names())
             }
             ("source" | "sink", "connection", _) => self.add_all(
-                Kind::Value,
+                OutlineKind::Value,
                 document.lookup.environment().connections.keys(),
             ),
-            ("herd", "", _) => self.add_all(Kind::Value, document.lookup.herd_names()),
-            ("step", "name", _) => self.add_all(Kind::Step, document.lookup.step_names()),
+            ("herd", "", _) => self.add_all(OutlineKind::Value, document.lookup.herd_names()),
+            ("step", "name", _) => self.add_all(OutlineKind::Step, document.lookup.step_names()),
             ("step", "domain", _) => {
                 let step = self.scenario().and_then(|scenario| {
                     scenario
@@ -364,19 +366,19 @@ impl<'d> Completer<'d> {
                     .map(|step| document.lookup.steps(&step.name.value))
                     .unwrap_or_default();
                 self.add_all(
-                    Kind::Value,
+                    OutlineKind::Value,
                     entries.iter().filter_map(|entry| entry.key.domain.clone()),
                 );
             }
             ("golden", "sink", _) => self.add_all(
-                Kind::Table,
+                OutlineKind::Table,
                 self.scenario()
-                    .map(Scenario::sink_names)
+                    .map(ScenarioDef::sink_names)
                     .unwrap_or_default(),
             ),
             ("quality" | "golden", "of", _) => {
                 self.add_all(
-                    Kind::Table,
+                    OutlineKind::Table,
                     self.scenario()
                         .into_iter()
                         .flat_map(|scenario| &scenario.sources)
@@ -385,7 +387,10 @@ impl<'d> Completer<'d> {
             }
             ("step", "from", _) | (_, _, Some(ParamType::Table(_))) => {
                 self.with_scope(|this, scope| {
-                    this.add_all(Kind::Table, scope.earlier.iter().map(|table| &table.name))
+                    this.add_all(
+                        OutlineKind::Table,
+                        scope.earlier.iter().map(|table| &table.name),
+                    )
                 });
             }
             (_, _, Some(ParamType::Column(_)))
@@ -405,7 +410,7 @@ impl<'d> Completer<'d> {
     }
 
     /// Calls `work` with what can be seen at the cursor.
-    fn with_scope(&mut self, work: impl FnOnce(&mut Self, Scope<'_>)) {
+    fn with_scope(&mut self, work: impl FnOnce(&mut Self, SqlScope<'_>)) {
         let (document, offset) = (self.document, self.offset);
         let Some(item) = self.item() else { return };
         if let Some(scenario) = self.scenario() {
@@ -421,12 +426,14 @@ impl<'d> Completer<'d> {
                 .last();
             let tag = line.map(|line| tag_name(&line)).unwrap_or_default();
             let scope = match steps.checked_sub(1) {
-                Some(index) if tag == "step" || tags_at(TagPlace::Step).any(|name| name == tag) => {
-                    Scope::of_step(&tables, scenario, index)
+                Some(index)
+                    if tag == "step" || tags_at(TagPosition::Step).any(|name| name == tag) =>
+                {
+                    SqlScope::of_step(&tables, scenario, index)
                 }
                 // A check in a `Then` line sees the rows that reach the sinks.
-                _ if tag.is_empty() => Scope::after(&tables, scenario, scenario.steps.len()),
-                _ => Scope::after(&tables, scenario, steps),
+                _ if tag.is_empty() => SqlScope::after(&tables, scenario, scenario.steps.len()),
+                _ => SqlScope::after(&tables, scenario, steps),
             };
             return work(self, scope);
         }
@@ -439,7 +446,10 @@ impl<'d> Completer<'d> {
                 else {
                     return;
                 };
-                work(self, Scope::of_definition(&document.tables_of_step(step)));
+                work(
+                    self,
+                    SqlScope::of_definition(&document.tables_of_step(step)),
+                );
             }
             Items::Contracts(file) => {
                 let (name, _) = child_text(&item, SyntaxKind::Name).unwrap_or_default();
@@ -450,7 +460,7 @@ impl<'d> Completer<'d> {
                     .map(|contract| table_of(name.clone(), contract));
                 work(
                     self,
-                    Scope {
+                    SqlScope {
                         earlier: &[],
                         input: table.as_ref(),
                         output: None,
@@ -463,9 +473,12 @@ impl<'d> Completer<'d> {
     /// `tag` has the SQL, unless this is in a code span. `qualifier` is the name before a dot.
     fn sql(&mut self, tag: Option<&SyntaxNode>, qualifier: Option<&str>, functions: Functions) {
         if tag.is_some_and(|tag| tag_name(tag) == "assert") {
-            self.add_all(Kind::Function, ["read", "valid", "invalid", "rows"]);
+            self.add_all(OutlineKind::Function, ["read", "valid", "invalid", "rows"]);
             return self.with_scope(|this, scope| {
-                this.add_all(Kind::Table, scope.earlier.iter().map(|table| &table.name))
+                this.add_all(
+                    OutlineKind::Table,
+                    scope.earlier.iter().map(|table| &table.name),
+                )
             });
         }
         let body = tag.and_then(|tag| {
@@ -491,7 +504,7 @@ impl<'d> Completer<'d> {
                     .for_each(|table| this.columns(table));
             }
             if is_query && !wants_table {
-                let mut tables: Vec<&Table> = read.iter().map(|read| read.table).collect();
+                let mut tables: Vec<&VisibleTable> = read.iter().map(|read| read.table).collect();
                 tables.dedup_by(|a, b| a.name == b.name);
                 if tables.is_empty() {
                     tables.extend(scope.earlier.iter().rev());
@@ -500,7 +513,7 @@ impl<'d> Completer<'d> {
             }
             if is_query {
                 return this.add_all(
-                    Kind::Table,
+                    OutlineKind::Table,
                     scope.earlier.iter().map(|table| written(&table.name)),
                 );
             }
@@ -517,7 +530,7 @@ impl<'d> Completer<'d> {
                     .filter(|column| is_new(&column.name))
                     .cloned()
                     .collect();
-                this.columns(&Table {
+                this.columns(&VisibleTable {
                     name: output.name.clone(),
                     columns,
                 });
@@ -538,7 +551,7 @@ impl<'d> Completer<'d> {
                 .into_iter()
                 .chain(of_plugins)
                 .for_each(|(name, usage)| {
-                    self.add(Kind::Function, name, usage.unwrap_or_default())
+                    self.add(OutlineKind::Function, name, usage.unwrap_or_default())
                 });
         }
     }

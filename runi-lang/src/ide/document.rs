@@ -1,9 +1,9 @@
 //! One contract or feature file with its tree and its model, and helpers for trees.
 
-use super::Analysis;
-use crate::ast::{FeatureFile, Scenario, StepUse};
+use super::WorkspaceAnalysis;
+use crate::ast::{FeatureFile, ScenarioDef, StepUse};
 use crate::check::{StepEntry, definition_of};
-use crate::lower::{Model, children, read_model};
+use crate::lower::{LoweredFile, children, read_model};
 use crate::syntax::text::unquote;
 use crate::syntax::{self, FileKind, SyntaxKind, SyntaxNode, SyntaxToken};
 use crate::workspace::PipelineLookup;
@@ -11,18 +11,18 @@ use rowan::{NodeOrToken, TextRange, TextSize};
 use runi_model::sql::SqlEngine;
 use std::sync::Arc;
 
-pub(super) struct Document<'a> {
+pub(super) struct EditorDocument<'a> {
     pub(super) path: &'a str,
     pub(super) text: Arc<str>,
     pub(super) tree: SyntaxNode,
-    pub(super) model: Arc<Model>,
+    pub(super) model: Arc<LoweredFile>,
     pub(super) lookup: PipelineLookup<'a>,
     pub(super) engine: &'a dyn SqlEngine,
 }
 
-impl Analysis {
+impl WorkspaceAnalysis {
     /// `None` unless it is a contract or a feature that can be read.
-    pub(super) fn document<'a>(&'a self, path: &'a str) -> Option<Document<'a>> {
+    pub(super) fn document<'a>(&'a self, path: &'a str) -> Option<EditorDocument<'a>> {
         let (kind, workspace) = (FileKind::of(path)?, &self.current.workspace);
         let text = self
             .text(path)
@@ -33,7 +33,7 @@ impl Analysis {
             .and_then(|_| workspace.model(path));
         let model = checked.unwrap_or_else(|| Arc::new(read_model(path, kind, &text)));
         let tree = syntax::parse(&text, kind).syntax();
-        Some(Document {
+        Some(EditorDocument {
             path,
             text,
             tree,
@@ -44,7 +44,7 @@ impl Analysis {
     }
 }
 
-impl Document<'_> {
+impl EditorDocument<'_> {
     pub(super) fn feature(&self) -> Option<&FeatureFile> {
         self.model.items.feature().map(Arc::as_ref)
     }
@@ -67,7 +67,7 @@ impl Document<'_> {
     /// The reusable step that a step uses.
     pub(super) fn definition_of(
         &self,
-        scenario: &Scenario,
+        scenario: &ScenarioDef,
         step: &StepUse,
     ) -> Option<Arc<StepEntry>> {
         definition_of(
@@ -124,14 +124,14 @@ pub(super) fn arguments(tag: &SyntaxNode) -> Vec<(String, String, TextRange)> {
 }
 
 /// A token of SQL.
-pub(super) struct Word {
+pub(super) struct SqlWord {
     /// Without double quotes.
     pub(super) text: String,
     pub(super) range: TextRange,
     kind: SyntaxKind,
 }
 
-impl Word {
+impl SqlWord {
     pub(super) fn is_name(&self) -> bool {
         matches!(
             self.kind,
@@ -146,7 +146,7 @@ impl Word {
 }
 
 /// The tokens of SQL that begins at `start`, without comments. It is read again, because the tree has a code span as a single token.
-pub(super) fn words(sql: &str, start: TextSize) -> Vec<Word> {
+pub(super) fn words(sql: &str, start: TextSize) -> Vec<SqlWord> {
     const BEFORE: &str = "@do ";
     let tree = syntax::parse(&format!("{BEFORE}{sql}"), FileKind::Feature).syntax();
     let word = |token: SyntaxToken| {
@@ -156,7 +156,7 @@ pub(super) fn words(sql: &str, start: TextSize) -> Vec<Word> {
         } else {
             token.text().to_owned()
         };
-        Some(Word {
+        Some(SqlWord {
             text,
             range,
             kind: token.kind(),

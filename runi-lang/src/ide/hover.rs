@@ -1,17 +1,17 @@
 //! Describes the name under the cursor: its type, its contract, why it is sensitive, and where its values come from.
 
-use super::document::{Document, tokens};
-use super::names::{Role, Symbol};
-use super::scope::{Scope, written};
-use super::{Analysis, Functions, vocabulary};
-use crate::check::{ColumnFacts, Lookup, labels_of};
+use super::document::{EditorDocument, tokens};
+use super::names::{OccurrenceRole, Symbol};
+use super::scope::{SqlScope, written};
+use super::{Functions, WorkspaceAnalysis, vocabulary};
+use crate::check::{ColumnFacts, WorkspaceLookup, labels_of};
 use crate::syntax::text::dedent;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::{TextRange, TextSize};
 use runi_model::sql::Influence;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hover {
+pub struct HoverInfo {
     pub range: TextRange,
     /// A declaration.
     pub code: String,
@@ -19,14 +19,14 @@ pub struct Hover {
     pub notes: Vec<String>,
 }
 
-impl Analysis {
+impl WorkspaceAnalysis {
     #[must_use]
     pub fn hover(
         &self,
         path: &str,
         offset: TextSize,
         functions: impl FnOnce() -> Functions,
-    ) -> Option<Hover> {
+    ) -> Option<HoverInfo> {
         let document = self.document(path)?;
         let Some(name) = document.name_at(offset) else {
             return built_in(&document, offset, functions);
@@ -73,7 +73,7 @@ impl Analysis {
                 )
             }
         };
-        Some(Hover {
+        Some(HoverInfo {
             range: name.range,
             code,
             notes,
@@ -87,7 +87,7 @@ impl Analysis {
         let name = document
             .occurrences(symbol)
             .into_iter()
-            .find(|name| name.role == Role::Definition)?;
+            .find(|name| name.role == OccurrenceRole::Definition)?;
         let token = document.token_before(name.range.end())?;
         token.parent_ancestors().find(|node| {
             matches!(
@@ -173,7 +173,7 @@ fn without_doc(item: &SyntaxNode) -> (String, Option<String>) {
 }
 
 fn about_view(
-    document: &Document<'_>,
+    document: &EditorDocument<'_>,
     item: TextSize,
     name: &str,
 ) -> Option<(String, Vec<String>)> {
@@ -183,7 +183,7 @@ fn about_view(
         .iter()
         .find(|scenario| scenario.range.start() == item)?;
     let tables = document.tables(scenario, true);
-    let table = Scope::after(&tables, scenario, 0).table(name)?;
+    let table = SqlScope::after(&tables, scenario, 0).table(name)?;
     let line = |column: &ColumnFacts| {
         format!(
             "\n  {}{}",
@@ -225,17 +225,17 @@ fn about_view(
 
 /// Describes a tag or a function.
 fn built_in(
-    document: &Document<'_>,
+    document: &EditorDocument<'_>,
     offset: TextSize,
     functions: impl FnOnce() -> Functions,
-) -> Option<Hover> {
+) -> Option<HoverInfo> {
     let is_word = |kind| matches!(kind, SyntaxKind::TagName | SyntaxKind::Ident);
     let token = tokens(&document.tree)
         .find(|token| is_word(token.kind()) && token.text_range().contains_inclusive(offset))?;
     let range = token.text_range();
     if let Some(name) = token.text().strip_prefix('@') {
         let tag = vocabulary::tag(name)?;
-        return Some(Hover {
+        return Some(HoverInfo {
             range,
             code: token.text().to_owned(),
             notes: vec![tag.meaning.to_owned()],
@@ -248,7 +248,7 @@ fn built_in(
     let code = is_call
         .then(functions)?
         .remove(&token.text().to_lowercase())??;
-    Some(Hover {
+    Some(HoverInfo {
         range,
         code,
         notes: Vec::new(),

@@ -1,6 +1,6 @@
 //! Answers the questions of an editor with plain values: paths of the workspace, and ranges of bytes. Nothing here knows the protocol.
 //!
-//! [`Analysis`] has two speeds. [`Analysis::check_buffers`] follows each key, and checks only open files. A [`WholeCheck`] looks at the disk
+//! [`WorkspaceAnalysis`] has two speeds. [`WorkspaceAnalysis::check_buffers`] follows each key, and checks only open files. A [`FullCheck`] looks at the disk
 //! and at all files, on another thread and in a second [`Workspace`]. When it has finished, the two workspaces change places.
 //!
 //! ```text
@@ -28,9 +28,9 @@ mod scope;
 mod vocabulary;
 
 pub use completion::{Completion, Completions};
-pub use hover::Hover;
-pub use outline::{Action, Item, Kind, Lens};
-pub use rename::Renamed;
+pub use hover::HoverInfo;
+pub use outline::{LensAction, OutlineItem, OutlineKind, RunLens};
+pub use rename::RenameEdits;
 
 use crate::lower::read_model;
 use crate::syntax::{self, FileKind};
@@ -38,7 +38,7 @@ use crate::workspace::files::Role;
 use crate::workspace::{
     FileTree, MemoryTree, OpenError, Report, WorkingCopy, Workspace, fix, herd, manifest,
 };
-use buffers::{Buffers, Texts};
+use buffers::{BufferTexts, EditorBuffers};
 use runi_model::diagnostic::{At, Diagnostic, Place, TextRange, TextSize};
 use runi_model::sql::SqlEngine;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,9 +56,9 @@ pub struct Settings {
     pub variables: Vec<(String, String)>,
 }
 
-/// What a call of [`Analysis::check_buffers`] has done.
+/// What a call of [`WorkspaceAnalysis::check_buffers`] has done.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Work {
+pub struct BufferCheckStats {
     pub parsed: usize,
     pub checked: usize,
     /// How often it listed, read or looked for files.
@@ -67,33 +67,33 @@ pub struct Work {
 
 /// A workspace with the texts of an editor.
 #[derive(Debug)]
-pub struct Analysis {
+pub struct WorkspaceAnalysis {
     root: Option<PathBuf>,
     settings: Settings,
     /// It answers questions. It is empty until a whole check has succeeded.
-    current: Instance,
+    current: BufferedWorkspace,
     is_loaded: bool,
     /// The next whole check uses it.
-    spare: Option<Instance>,
-    texts: Texts,
+    spare: Option<BufferedWorkspace>,
+    texts: BufferTexts,
     /// The paths whose texts changed after the last [`Self::check_buffers`].
     edited: BTreeSet<String>,
-    problems: BTreeMap<String, Problems>,
+    problems: BTreeMap<String, FileDiagnostics>,
     /// Counts the changes of texts and of the disk.
     revision: u64,
     /// The revision that the last whole check saw.
     settled: u64,
-    work: Work,
+    work: BufferCheckStats,
 }
 
 #[derive(Debug)]
-struct Instance {
+struct BufferedWorkspace {
     workspace: Workspace,
-    files: Arc<Buffers>,
+    files: Arc<EditorBuffers>,
 }
 
-impl Instance {
-    fn check(&mut self, texts: Texts, settings: &Settings) -> Result<Report, OpenError> {
+impl BufferedWorkspace {
+    fn check(&mut self, texts: BufferTexts, settings: &Settings) -> Result<Report, OpenError> {
         self.files.replace(texts);
         self.workspace.check(|| Arc::clone(&settings.engine))
     }
@@ -101,7 +101,7 @@ impl Instance {
 
 /// The problems of one file.
 #[derive(Debug, Default, PartialEq)]
-struct Problems {
+struct FileDiagnostics {
     own: Vec<Diagnostic>,
     /// Those that only a whole check finds, such as a missing file or a cycle.
     shared: Vec<Diagnostic>,
@@ -109,44 +109,47 @@ struct Problems {
 
 /// A check of all files, which may run on another thread.
 #[derive(Debug)]
-pub struct WholeCheck {
+pub struct FullCheck {
     root: PathBuf,
     settings: Settings,
-    instance: Option<Instance>,
-    texts: Texts,
+    instance: Option<BufferedWorkspace>,
+    texts: BufferTexts,
     revision: u64,
 }
 
-/// The result of a [`WholeCheck`], for [`Analysis::finish`].
+/// The result of a [`FullCheck`], for [`WorkspaceAnalysis::finish`].
 #[derive(Debug)]
-pub struct Finished {
-    result: Result<(Instance, BTreeMap<String, Problems>), OpenError>,
+pub struct FullCheckResult {
+    result: Result<(BufferedWorkspace, BTreeMap<String, FileDiagnostics>), OpenError>,
     revision: u64,
 }
 
-impl WholeCheck {
+impl FullCheck {
     /// `now` is in seconds since 1970.
     #[must_use]
-    pub fn run(self, now: i64) -> Finished {
-        Finished {
+    pub fn run(self, now: i64) -> FullCheckResult {
+        FullCheckResult {
             revision: self.revision,
             result: self.check(now),
         }
     }
 
-    fn check(self, now: i64) -> Result<(Instance, BTreeMap<String, Problems>), OpenError> {
-        let Instance { workspace, files } = match self.instance {
+    fn check(
+        self,
+        now: i64,
+    ) -> Result<(BufferedWorkspace, BTreeMap<String, FileDiagnostics>), OpenError> {
+        let BufferedWorkspace { workspace, files } = match self.instance {
             Some(instance) => instance,
             None => {
-                let files = Arc::new(Buffers::new(
+                let files = Arc::new(EditorBuffers::new(
                     Box::new(WorkingCopy::new(self.root)),
                     self.texts.clone(),
                 ));
                 let workspace = Workspace::with_tree(
-                    Arc::<Buffers>::clone(&files),
+                    Arc::<EditorBuffers>::clone(&files),
                     self.settings.environment.as_deref(),
                 )?;
-                Instance {
+                BufferedWorkspace {
                     workspace: workspace
                         .with_variables(self.settings.variables.clone())?
                         .without_storing(),
@@ -154,7 +157,7 @@ impl WholeCheck {
                 }
             }
         };
-        let mut instance = Instance {
+        let mut instance = BufferedWorkspace {
             workspace: workspace.at_time(now),
             files,
         };
@@ -177,7 +180,7 @@ impl WholeCheck {
                     .any(|other| other.code == one.code && other.place == one.place)
             };
             let (own, shared) = all.into_iter().partition(is_own);
-            (path, Problems { own, shared })
+            (path, FileDiagnostics { own, shared })
         };
         let problems = by_path.into_iter().map(split).collect();
         Ok((instance, problems))
@@ -202,29 +205,29 @@ fn own_problems(workspace: &Workspace, path: &str, text: &str) -> Vec<Diagnostic
         .collect()
 }
 
-impl Analysis {
+impl WorkspaceAnalysis {
     /// `root` is the directory with `Runi.toml`, or `None` for a file that has no workspace. Nothing is read before the first whole check.
     ///
     /// # Errors
     /// When a workspace without files cannot be opened.
     pub fn new(root: Option<PathBuf>, settings: Settings) -> Result<Self, OpenError> {
-        let files = Arc::new(Buffers::new(
+        let files = Arc::new(EditorBuffers::new(
             Box::new(MemoryTree::new([(manifest::FILE, "")])),
-            Texts::new(),
+            BufferTexts::new(),
         ));
-        let workspace = Workspace::with_tree(Arc::<Buffers>::clone(&files), None)?;
+        let workspace = Workspace::with_tree(Arc::<EditorBuffers>::clone(&files), None)?;
         Ok(Self {
             revision: 1,
             root,
             settings,
-            current: Instance { workspace, files },
+            current: BufferedWorkspace { workspace, files },
             is_loaded: false,
             spare: None,
-            texts: Texts::new(),
+            texts: BufferTexts::new(),
             edited: BTreeSet::new(),
             problems: BTreeMap::new(),
             settled: 0,
-            work: Work::default(),
+            work: BufferCheckStats::default(),
         })
     }
 
@@ -269,7 +272,7 @@ impl Analysis {
             return BTreeSet::new();
         }
         let mut paths = std::mem::take(&mut self.edited);
-        let Instance { workspace, files } = &mut self.current;
+        let BufferedWorkspace { workspace, files } = &mut self.current;
         let (counts, disk_calls) = (workspace.counts(), files.calls());
         let readable = self
             .texts
@@ -292,7 +295,7 @@ impl Analysis {
                 own_problems(workspace, path, text);
         }
         let counts = workspace.counts().since(counts);
-        self.work = Work {
+        self.work = BufferCheckStats {
             parsed: counts.parsed,
             checked: counts.checked,
             disk_calls: files.calls() - disk_calls,
@@ -302,14 +305,14 @@ impl Analysis {
 
     /// What the check of the last edit has done.
     #[must_use]
-    pub fn last_work(&self) -> Work {
+    pub fn last_work(&self) -> BufferCheckStats {
         self.work
     }
 
     /// `None` without a workspace.
-    pub fn whole_check(&mut self) -> Option<WholeCheck> {
+    pub fn whole_check(&mut self) -> Option<FullCheck> {
         let root = self.root.clone()?;
-        Some(WholeCheck {
+        Some(FullCheck {
             root,
             settings: self.settings.clone(),
             instance: self.spare.take(),
@@ -322,7 +325,7 @@ impl Analysis {
     ///
     /// # Errors
     /// When the workspace could not be opened. The earlier results stay.
-    pub fn finish(&mut self, finished: Finished) -> Result<BTreeSet<String>, OpenError> {
+    pub fn finish(&mut self, finished: FullCheckResult) -> Result<BTreeSet<String>, OpenError> {
         let (instance, mut problems) = finished.result?;
         self.settled = finished.revision;
         let earlier = std::mem::replace(&mut self.current, instance);
@@ -360,7 +363,7 @@ impl Analysis {
     /// The problems of a file, by offset.
     #[must_use]
     pub fn diagnostics(&self, path: &str) -> Vec<Diagnostic> {
-        let Some(Problems { own, shared }) = self.problems.get(path) else {
+        let Some(FileDiagnostics { own, shared }) = self.problems.get(path) else {
             return Vec::new();
         };
         // The ranges of these fixes may be in any file, so they only hold until the next change.
@@ -413,7 +416,7 @@ impl Analysis {
     /// The files with the present texts of the editor, for a command. `None` without a workspace.
     #[must_use]
     pub fn snapshot(&self) -> Option<Arc<dyn FileTree>> {
-        Some(Arc::new(Buffers::new(
+        Some(Arc::new(EditorBuffers::new(
             Box::new(WorkingCopy::new(self.root.clone()?)),
             self.texts.clone(),
         )))

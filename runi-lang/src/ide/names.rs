@@ -1,11 +1,11 @@
 //! Finds the names in a file, and what each refers to.
 
-use super::document::{Document, Word, arguments, child_text, tag_name, words};
-use super::scope::{Scope, Table};
+use super::document::{EditorDocument, SqlWord, arguments, child_text, tag_name, words};
+use super::scope::{SqlScope, VisibleTable};
 use crate::ast::{
-    Action, ArgValue, ParamType, Scenario, SinkRoute, Spanned, Sql, StepBody, StepDef,
+    ArgValue, ParamType, ScenarioDef, SinkRoute, Spanned, SpannedSql, StepAction, StepBody, StepDef,
 };
-use crate::check::{ColumnFacts, Lookup, StepKey, step_entry};
+use crate::check::{ColumnFacts, StepKey, WorkspaceLookup, step_entry};
 use crate::lower::children;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::{TextRange, TextSize};
@@ -32,7 +32,7 @@ pub(super) enum Symbol {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum OccurrenceRole {
     Use,
     Definition,
     /// The range is a tag without `as`, whose view is named after its contract or its reusable step.
@@ -40,18 +40,18 @@ pub(super) enum Role {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Name {
+pub(super) struct SymbolOccurrence {
     pub(super) range: TextRange,
     pub(super) symbol: Symbol,
-    pub(super) role: Role,
+    pub(super) role: OccurrenceRole,
     /// What is known about a column at this place.
     pub(super) column: Option<ColumnFacts>,
 }
 
-impl Document<'_> {
+impl EditorDocument<'_> {
     /// The names in the items that touch `range`. Without `with_columns`, those of columns in scenarios are left out, which is much faster.
-    pub(super) fn names(&self, range: TextRange, with_columns: bool) -> Vec<Name> {
-        let mut finder = Finder {
+    pub(super) fn names(&self, range: TextRange, with_columns: bool) -> Vec<SymbolOccurrence> {
+        let mut finder = OccurrenceFinder {
             document: self,
             item: TextSize::new(0),
             has_views: false,
@@ -84,34 +84,37 @@ impl Document<'_> {
         finder.found
     }
 
-    pub(super) fn name_at(&self, offset: TextSize) -> Option<Name> {
+    pub(super) fn name_at(&self, offset: TextSize) -> Option<SymbolOccurrence> {
         let names = self.names(TextRange::empty(offset), true);
-        names
-            .into_iter()
-            .find(|name| name.role != Role::Unnamed && name.range.contains_inclusive(offset))
+        names.into_iter().find(|name| {
+            name.role != OccurrenceRole::Unnamed && name.range.contains_inclusive(offset)
+        })
     }
 }
 
-struct Finder<'d> {
-    document: &'d Document<'d>,
+struct OccurrenceFinder<'d> {
+    document: &'d EditorDocument<'d>,
     item: TextSize,
     /// Whether the item is a scenario.
     has_views: bool,
-    found: Vec<Name>,
+    found: Vec<SymbolOccurrence>,
 }
 
-impl Finder<'_> {
-    fn add(&mut self, text: &str, range: TextRange, symbol: Symbol, role: Role) {
-        self.found
-            .extend(self.document.range_of(text, range).map(|range| Name {
-                range,
-                symbol,
-                role,
-                column: None,
-            }));
+impl OccurrenceFinder<'_> {
+    fn add(&mut self, text: &str, range: TextRange, symbol: Symbol, role: OccurrenceRole) {
+        self.found.extend(
+            self.document
+                .range_of(text, range)
+                .map(|range| SymbolOccurrence {
+                    range,
+                    symbol,
+                    role,
+                    column: None,
+                }),
+        );
     }
 
-    fn field(&mut self, contract: &str, name: &str, range: TextRange, role: Role) {
+    fn field(&mut self, contract: &str, name: &str, range: TextRange, role: OccurrenceRole) {
         self.add(
             name,
             range,
@@ -124,7 +127,12 @@ impl Finder<'_> {
     }
 
     fn contract_use(&mut self, name: &str, range: TextRange) {
-        self.add(name, range, Symbol::Contract(name.to_owned()), Role::Use);
+        self.add(
+            name,
+            range,
+            Symbol::Contract(name.to_owned()),
+            OccurrenceRole::Use,
+        );
     }
 
     fn contract_argument(&mut self, value: Option<&Spanned<ArgValue>>) {
@@ -133,7 +141,7 @@ impl Finder<'_> {
         }
     }
 
-    fn view(&mut self, name: &str, range: TextRange, role: Role) {
+    fn view(&mut self, name: &str, range: TextRange, role: OccurrenceRole) {
         if self.has_views {
             self.add(
                 name,
@@ -148,13 +156,13 @@ impl Finder<'_> {
     }
 
     fn unnamed_view(&mut self, name: String, range: TextRange) {
-        self.found.push(Name {
+        self.found.push(SymbolOccurrence {
             range,
             symbol: Symbol::View {
                 item: self.item,
                 name,
             },
-            role: Role::Unnamed,
+            role: OccurrenceRole::Unnamed,
             column: None,
         });
     }
@@ -162,10 +170,10 @@ impl Finder<'_> {
     /// Adds the column of the first table that has it. Returns whether one has.
     fn column<'t>(
         &mut self,
-        tables: impl IntoIterator<Item = &'t Table>,
+        tables: impl IntoIterator<Item = &'t VisibleTable>,
         name: &str,
         range: TextRange,
-        role: Role,
+        role: OccurrenceRole,
     ) -> bool {
         let Some(column) = tables.into_iter().find_map(|table| table.column(name)) else {
             return false;
@@ -176,7 +184,7 @@ impl Finder<'_> {
                     contract: contract.clone(),
                     name: field.clone(),
                 },
-                Role::Use,
+                OccurrenceRole::Use,
             ),
             _ => (
                 Symbol::Column {
@@ -186,7 +194,7 @@ impl Finder<'_> {
                 role,
             ),
         };
-        self.found.push(Name {
+        self.found.push(SymbolOccurrence {
             range,
             symbol,
             role,
@@ -203,13 +211,13 @@ impl Finder<'_> {
             &contract,
             range,
             Symbol::Contract(contract.clone()),
-            Role::Definition,
+            OccurrenceRole::Definition,
         );
         let fields: Vec<_> = children(node, SyntaxKind::Field)
             .filter_map(|field| child_text(&field, SyntaxKind::Name))
             .collect();
         for (name, range) in &fields {
-            self.field(&contract, name, *range, Role::Definition);
+            self.field(&contract, name, *range, OccurrenceRole::Definition);
         }
         for tag in children(node, SyntaxKind::Tag) {
             let name = tag_name(&tag);
@@ -224,14 +232,14 @@ impl Finder<'_> {
                             other,
                             field,
                             TextRange::new(first.end(), range.end()),
-                            Role::Use,
+                            OccurrenceRole::Use,
                         );
                     }
                     ("key" | "unique", "" | "order", _)
                     | ("references", "", _)
                     | ("freshness", "on", _)
                     | ("renamed_from", "to", _) => {
-                        self.field(&contract, &value, range, Role::Use);
+                        self.field(&contract, &value, range, OccurrenceRole::Use);
                     }
                     _ => {}
                 }
@@ -248,7 +256,7 @@ impl Finder<'_> {
                         && !is_other
                         && fields.iter().any(|(name, _)| *name == word.text)
                     {
-                        self.field(&contract, &word.text, word.range, Role::Use);
+                        self.field(&contract, &word.text, word.range, OccurrenceRole::Use);
                     }
                 }
             }
@@ -260,16 +268,16 @@ impl Finder<'_> {
             &step.name.value,
             step.name.range,
             Symbol::Step(step_entry(self.document.path, step).key),
-            Role::Definition,
+            OccurrenceRole::Definition,
         );
         let tables = self.document.tables_of_step(step);
-        let scope = Scope::of_definition(&tables);
+        let scope = SqlScope::of_definition(&tables);
         for param in &step.params {
             self.column(
                 scope.input,
                 &format!("${}", param.name.value),
                 param.name.range,
-                Role::Definition,
+                OccurrenceRole::Definition,
             );
             if let ParamType::Table(contract) = &param.ty.value
                 && let Some(bracket) = self.document.range_of("<", param.ty.range)
@@ -282,30 +290,30 @@ impl Finder<'_> {
         }
         for (columns, table) in [(&step.needs, scope.input), (&step.gives, scope.output)] {
             for (name, _) in columns {
-                self.column(table, &name.value, name.range, Role::Definition);
+                self.column(table, &name.value, name.range, OccurrenceRole::Definition);
             }
         }
         self.body(&step.body, scope);
     }
 
-    fn scenario(&mut self, scenario: &Scenario, tables: &[Table]) {
+    fn scenario(&mut self, scenario: &ScenarioDef, tables: &[VisibleTable]) {
         if let Some(herd) = &scenario.herd {
             self.add(
                 &herd.value,
                 herd.range,
                 Symbol::Herd(herd.value.clone()),
-                Role::Use,
+                OccurrenceRole::Use,
             );
         }
         for source in &scenario.sources {
             self.contract_argument(source.args.named("contract"));
             match &source.name {
-                Some(name) => self.view(&name.value, name.range, Role::Definition),
+                Some(name) => self.view(&name.value, name.range, OccurrenceRole::Definition),
                 None => self.unnamed_view(source.view(), source.range),
             }
         }
         for index in 0..scenario.steps.len() {
-            self.step(scenario, index, Scope::of_step(tables, scenario, index));
+            self.step(scenario, index, SqlScope::of_step(tables, scenario, index));
         }
         let of_steps = scenario.steps.iter().flat_map(|step| &step.releases);
         for release in scenario
@@ -323,10 +331,10 @@ impl Finder<'_> {
         for sink in &scenario.sinks {
             self.contract_argument(sink.args.named("contract"));
             if let SinkRoute::When(sql) = &sink.route {
-                self.sql(sql, Scope::after(tables, scenario, sink.after));
+                self.sql(sql, SqlScope::after(tables, scenario, sink.after));
             }
         }
-        let last = Scope::after(tables, scenario, scenario.steps.len());
+        let last = SqlScope::after(tables, scenario, scenario.steps.len());
         scenario
             .checks
             .iter()
@@ -338,16 +346,21 @@ impl Finder<'_> {
                 .enumerate()
                 .filter(|(at, word)| is_value(&words, *at) && last.table(&word.text).is_some())
             {
-                self.view(&word.text, word.range, Role::Use);
+                self.view(&word.text, word.range, OccurrenceRole::Use);
             }
         }
         for name in scenario.narration.iter().flat_map(|line| &line.names) {
             if last.table(&name.value).is_some() {
-                self.view(&name.value, name.range, Role::Use);
+                self.view(&name.value, name.range, OccurrenceRole::Use);
             } else if self.document.lookup.contract(&name.value).is_some() {
                 self.contract_use(&name.value, name.range);
             } else {
-                self.column(tables.iter().rev(), &name.value, name.range, Role::Use);
+                self.column(
+                    tables.iter().rev(),
+                    &name.value,
+                    name.range,
+                    OccurrenceRole::Use,
+                );
             }
         }
         for column in scenario
@@ -355,17 +368,17 @@ impl Finder<'_> {
             .iter()
             .flat_map(|window| window.on.iter().chain(&window.by))
         {
-            self.column(tables, &column.value, column.range, Role::Use);
+            self.column(tables, &column.value, column.range, OccurrenceRole::Use);
         }
         scenario
             .quality
             .iter()
             .flat_map(|quality| &quality.of)
-            .for_each(|of| self.view(&of.value, of.range, Role::Use));
+            .for_each(|of| self.view(&of.value, of.range, OccurrenceRole::Use));
         self.tests(scenario, last);
     }
 
-    fn tests(&mut self, scenario: &Scenario, scope: Scope<'_>) {
+    fn tests(&mut self, scenario: &ScenarioDef, scope: SqlScope<'_>) {
         let sources: Vec<String> = scenario
             .sources
             .iter()
@@ -373,23 +386,23 @@ impl Finder<'_> {
             .collect();
         for golden in &scenario.goldens {
             if let Some(of) = golden.args.named("of") {
-                self.view(of.value.as_str(), of.range, Role::Use);
+                self.view(of.value.as_str(), of.range, OccurrenceRole::Use);
             }
             golden
                 .named_inputs(&sources)
-                .for_each(|(name, _)| self.view(&name.value, name.range, Role::Use));
+                .for_each(|(name, _)| self.view(&name.value, name.range, OccurrenceRole::Use));
         }
         for given in scenario.examples.iter().flat_map(|example| &example.input) {
             given
                 .name
                 .iter()
-                .for_each(|name| self.view(&name.value, name.range, Role::Use));
+                .for_each(|name| self.view(&name.value, name.range, OccurrenceRole::Use));
             let table = given
                 .name
                 .as_ref()
                 .map_or(scope.earlier.first(), |name| scope.table(&name.value));
             for column in &given.header {
-                self.column(table, &column.value, column.range, Role::Use);
+                self.column(table, &column.value, column.range, OccurrenceRole::Use);
             }
         }
         for column in scenario
@@ -402,12 +415,12 @@ impl Finder<'_> {
                 scope.earlier.iter().rev(),
                 &column.value,
                 column.range,
-                Role::Use,
+                OccurrenceRole::Use,
             );
         }
     }
 
-    fn step(&mut self, scenario: &Scenario, index: usize, scope: Scope<'_>) {
+    fn step(&mut self, scenario: &ScenarioDef, index: usize, scope: SqlScope<'_>) {
         let Some(step) = scenario.steps.get(index) else {
             return;
         };
@@ -417,7 +430,7 @@ impl Finder<'_> {
                 &step.name.value,
                 step.name.range,
                 Symbol::Step(entry.key.clone()),
-                Role::Use,
+                OccurrenceRole::Use,
             );
             for (param, value) in entry
                 .params
@@ -425,53 +438,71 @@ impl Finder<'_> {
                 .filter_map(|param| Some((param, step.args.named(&param.name)?)))
             {
                 match param.ty {
-                    ParamType::Table(_) => self.view(value.value.as_str(), value.range, Role::Use),
+                    ParamType::Table(_) => {
+                        self.view(value.value.as_str(), value.range, OccurrenceRole::Use)
+                    }
                     ParamType::Column(_) => {
-                        self.column(scope.input, value.value.as_str(), value.range, Role::Use);
+                        self.column(
+                            scope.input,
+                            value.value.as_str(),
+                            value.range,
+                            OccurrenceRole::Use,
+                        );
                     }
                     ParamType::Value(_) => {}
                 }
             }
         }
         match &step.alias {
-            Some(alias) => self.view(&alias.value, alias.range, Role::Definition),
+            Some(alias) => self.view(&alias.value, alias.range, OccurrenceRole::Definition),
             None if step.body.is_empty() => self.unnamed_view(step.name.value.clone(), step.range),
-            None => self.view(&step.name.value, step.name.range, Role::Definition),
+            None => self.view(
+                &step.name.value,
+                step.name.range,
+                OccurrenceRole::Definition,
+            ),
         }
         step.from
             .iter()
-            .for_each(|from| self.view(&from.value, from.range, Role::Use));
+            .for_each(|from| self.view(&from.value, from.range, OccurrenceRole::Use));
         step.contract
             .iter()
             .for_each(|contract| self.contract_use(&contract.value, contract.range));
         self.body(&step.body, scope);
     }
 
-    fn body(&mut self, body: &StepBody, scope: Scope<'_>) {
+    fn body(&mut self, body: &StepBody, scope: SqlScope<'_>) {
         for block in &body.actions {
-            let (read, written): (Vec<&Spanned<String>>, Vec<&Spanned<String>>) = match &block
-                .action
-            {
-                Action::Assign(assignments) => (
-                    Vec::new(),
-                    assignments.iter().map(|(target, _)| target).collect(),
-                ),
-                Action::Rename(pairs) => pairs.iter().map(|(old, new)| (old, new)).unzip(),
-                Action::DropColumns(columns) | Action::KeepColumns(columns) => {
-                    (columns.iter().collect(), Vec::new())
-                }
-                Action::DropWhere(_) | Action::KeepWhere(_) | Action::Query(_) | Action::Broken => {
-                    continue;
-                }
-            };
+            let (read, written): (Vec<&Spanned<String>>, Vec<&Spanned<String>>) =
+                match &block.action {
+                    StepAction::Assign(assignments) => (
+                        Vec::new(),
+                        assignments.iter().map(|(target, _)| target).collect(),
+                    ),
+                    StepAction::Rename(pairs) => pairs.iter().map(|(old, new)| (old, new)).unzip(),
+                    StepAction::DropColumns(columns) | StepAction::KeepColumns(columns) => {
+                        (columns.iter().collect(), Vec::new())
+                    }
+                    StepAction::DropWhere(_)
+                    | StepAction::KeepWhere(_)
+                    | StepAction::Query(_)
+                    | StepAction::Broken => {
+                        continue;
+                    }
+                };
             for column in read {
-                self.column(scope.input, &column.value, column.range, Role::Use);
+                self.column(
+                    scope.input,
+                    &column.value,
+                    column.range,
+                    OccurrenceRole::Use,
+                );
             }
             // The signature of a reusable step defines its columns.
             let role = if self.has_views {
-                Role::Definition
+                OccurrenceRole::Definition
             } else {
-                Role::Use
+                OccurrenceRole::Use
             };
             for column in written {
                 self.column(
@@ -482,7 +513,7 @@ impl Finder<'_> {
                 );
             }
         }
-        let after = Scope {
+        let after = SqlScope {
             input: scope.output,
             output: scope.input,
             ..scope
@@ -499,7 +530,7 @@ impl Finder<'_> {
         }
     }
 
-    fn sql(&mut self, sql: &Sql, scope: Scope<'_>) {
+    fn sql(&mut self, sql: &SpannedSql, scope: SqlScope<'_>) {
         let words = words(&sql.text, sql.range.start());
         let read = scope.read_by(&words);
         let is_alias = |name: &str| read.iter().any(|read| read.alias.as_deref() == Some(name));
@@ -519,12 +550,12 @@ impl Finder<'_> {
                     back(2).and_then(|table| scope.qualified(&table.text, &read)),
                     &word.text,
                     word.range,
-                    Role::Use,
+                    OccurrenceRole::Use,
                 );
             } else if names_table && self.has_views {
                 // `input` is not the name of a view.
                 if word.text != "input" {
-                    self.view(&word.text, word.range, Role::Use);
+                    self.view(&word.text, word.range, OccurrenceRole::Use);
                 }
             } else if back(1).is_some_and(|previous| previous.is("as")) {
                 self.column(
@@ -532,9 +563,9 @@ impl Finder<'_> {
                     &word.text,
                     word.range,
                     if self.has_views {
-                        Role::Definition
+                        OccurrenceRole::Definition
                     } else {
-                        Role::Use
+                        OccurrenceRole::Use
                     },
                 );
             } else if !(qualifies && is_alias(&word.text)) {
@@ -545,7 +576,7 @@ impl Finder<'_> {
                         .chain(scope.output),
                     &word.text,
                     word.range,
-                    Role::Use,
+                    OccurrenceRole::Use,
                 );
             }
         }
@@ -553,8 +584,8 @@ impl Finder<'_> {
 }
 
 /// Whether a word is a name, but not that of a function or of the type of a literal, as in `date '2026-01-05'`.
-pub(super) fn is_value(words: &[Word], at: usize) -> bool {
-    words.get(at).is_some_and(Word::is_name)
+pub(super) fn is_value(words: &[SqlWord], at: usize) -> bool {
+    words.get(at).is_some_and(SqlWord::is_name)
         && !words
             .get(at + 1)
             .is_some_and(|next| next.is("(") || next.text.starts_with('\''))

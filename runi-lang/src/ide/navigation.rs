@@ -1,15 +1,15 @@
 //! Where a name is defined, and where it is used.
 
-use super::Analysis;
-use super::document::Document;
-use super::names::{Name, Role, Symbol};
-use crate::check::Lookup;
+use super::WorkspaceAnalysis;
+use super::document::EditorDocument;
+use super::names::{OccurrenceRole, Symbol, SymbolOccurrence};
+use crate::check::WorkspaceLookup;
 use crate::workspace::herd;
-use crate::workspace::index::Space;
+use crate::workspace::index::ExportNamespace;
 use rowan::{TextRange, TextSize};
 use std::collections::BTreeSet;
 
-impl Analysis {
+impl WorkspaceAnalysis {
     /// The path and the range of the definition of the name at `offset`.
     #[must_use]
     pub fn definition(&self, path: &str, offset: TextSize) -> Option<(String, TextRange)> {
@@ -25,7 +25,7 @@ impl Analysis {
         }
         let home = self.home(&name.symbol, path);
         let mut definitions = self.document(&home)?.occurrences(&name.symbol);
-        definitions.retain(|found| found.role != Role::Use);
+        definitions.retain(|found| found.role != OccurrenceRole::Use);
         // Several steps may assign a column.
         let nearest = definitions
             .iter()
@@ -57,7 +57,7 @@ impl Analysis {
             found.extend(
                 names
                     .iter()
-                    .filter(|name| with_definition || name.role == Role::Use)
+                    .filter(|name| with_definition || name.role == OccurrenceRole::Use)
                     .map(|name| (path.clone(), name.range)),
             );
         }
@@ -83,9 +83,9 @@ impl Analysis {
         let workspace = &self.current.workspace;
         let others = match symbol {
             Symbol::Contract(contract) | Symbol::Field { contract, .. } => {
-                workspace.files_with(Space::Contract, contract)
+                workspace.files_with(ExportNamespace::Contract, contract)
             }
-            Symbol::Step(key) => workspace.files_with(Space::Step, &key.name),
+            Symbol::Step(key) => workspace.files_with(ExportNamespace::Step, &key.name),
             Symbol::Herd(herd) => workspace
                 .paths()
                 .filter(|path| self.text(path).is_some_and(|text| text.contains(herd)))
@@ -97,9 +97,9 @@ impl Analysis {
     }
 }
 
-impl Document<'_> {
+impl EditorDocument<'_> {
     /// By offset.
-    pub(super) fn occurrences(&self, symbol: &Symbol) -> Vec<Name> {
+    pub(super) fn occurrences(&self, symbol: &Symbol) -> Vec<SymbolOccurrence> {
         let mut names = match symbol {
             Symbol::View { item, .. } => self.names(TextRange::empty(*item), false),
             Symbol::Column { item, .. } => self.names(TextRange::empty(*item), true),

@@ -1,11 +1,11 @@
 //! The items of a file and of the workspace, and the places with a preview or a test.
 
-use super::Analysis;
+use super::WorkspaceAnalysis;
 use super::document::child_text;
-use crate::ast::Examples;
+use crate::ast::ExamplesBlock;
 use crate::lower::children;
 use crate::syntax::SyntaxKind;
-use crate::workspace::index::Space;
+use crate::workspace::index::ExportNamespace;
 use rowan::TextRange;
 use runi_model::name::slug;
 
@@ -14,7 +14,7 @@ const MAX_FOUND: usize = 128;
 
 /// What an item or a completion is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum OutlineKind {
     Contract,
     Column,
     Scenario,
@@ -30,18 +30,24 @@ pub enum Kind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Item {
+pub struct OutlineItem {
     pub name: String,
     pub detail: String,
-    pub kind: Kind,
+    pub kind: OutlineKind,
     pub range: TextRange,
     /// Inside of `range`.
     pub name_range: TextRange,
-    pub children: Vec<Item>,
+    pub children: Vec<OutlineItem>,
 }
 
-impl Item {
-    fn new(kind: Kind, name: &str, detail: &str, range: TextRange, name_range: TextRange) -> Self {
+impl OutlineItem {
+    fn new(
+        kind: OutlineKind,
+        name: &str,
+        detail: &str,
+        range: TextRange,
+        name_range: TextRange,
+    ) -> Self {
         // Editors refuse a symbol without a name.
         let name = if name.trim().is_empty() { "?" } else { name };
         Self {
@@ -54,9 +60,9 @@ impl Item {
         }
     }
 
-    fn of_example(example: &Examples) -> Self {
+    fn of_example(example: &ExamplesBlock) -> Self {
         Self::new(
-            Kind::Test,
+            OutlineKind::Test,
             &example.title.value,
             "example",
             example.range,
@@ -72,23 +78,23 @@ impl Item {
 
 /// Something that can be run at a place.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lens {
+pub struct RunLens {
     pub range: TextRange,
-    pub action: Action,
+    pub action: LensAction,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Action {
+pub enum LensAction {
     /// Shows the rows of `SCENARIO.STEP`.
     Preview(String),
     /// Runs this number of tests, which begin in the range.
     Tests(usize, TextRange),
 }
 
-impl Analysis {
+impl WorkspaceAnalysis {
     /// The items of a file, in their order.
     #[must_use]
-    pub fn outline(&self, path: &str) -> Vec<Item> {
+    pub fn outline(&self, path: &str) -> Vec<OutlineItem> {
         let Some(document) = self.document(path) else {
             return Vec::new();
         };
@@ -100,8 +106,8 @@ impl Analysis {
             let fields = children(&contract, SyntaxKind::Field).filter_map(|field| {
                 let (name, name_range) = child_text(&field, SyntaxKind::Name)?;
                 let (ty, _) = child_text(&field, SyntaxKind::Type).unwrap_or_default();
-                Some(Item::new(
-                    Kind::Column,
+                Some(OutlineItem::new(
+                    OutlineKind::Column,
                     &name,
                     &ty,
                     field.text_range(),
@@ -109,18 +115,24 @@ impl Analysis {
                 ))
             });
             items.push(
-                Item::new(Kind::Contract, &name, "", contract.text_range(), name_range)
-                    .with(fields.collect()),
+                OutlineItem::new(
+                    OutlineKind::Contract,
+                    &name,
+                    "",
+                    contract.text_range(),
+                    name_range,
+                )
+                .with(fields.collect()),
             );
         }
         let Some(feature) = document.feature() else {
             return items;
         };
         for step in &feature.steps {
-            let examples = step.examples.iter().map(Item::of_example).collect();
+            let examples = step.examples.iter().map(OutlineItem::of_example).collect();
             items.push(
-                Item::new(
-                    Kind::Step,
+                OutlineItem::new(
+                    OutlineKind::Step,
                     &step.display_name(),
                     "",
                     step.range,
@@ -131,9 +143,9 @@ impl Analysis {
         }
         for scenario in &feature.scenarios {
             let table = |name: &str, detail: &str, range: TextRange| {
-                Item::new(Kind::Table, name, detail, range, range)
+                OutlineItem::new(OutlineKind::Table, name, detail, range, range)
             };
-            let mut parts: Vec<Item> = scenario
+            let mut parts: Vec<OutlineItem> = scenario
                 .sources
                 .iter()
                 .map(|source| table(&source.view(), "source", source.range))
@@ -143,8 +155,8 @@ impl Analysis {
                     .body
                     .sql()
                     .fold(step.range, |range, sql| range.cover(sql.range));
-                parts.push(Item::new(
-                    Kind::Table,
+                parts.push(OutlineItem::new(
+                    OutlineKind::Table,
                     step.view(),
                     "step",
                     whole,
@@ -158,10 +170,10 @@ impl Analysis {
                     .zip(scenario.sink_names())
                     .map(|(sink, name)| table(&name, "sink", sink.range)),
             );
-            parts.extend(scenario.examples.iter().map(Item::of_example));
+            parts.extend(scenario.examples.iter().map(OutlineItem::of_example));
             items.push(
-                Item::new(
-                    Kind::Scenario,
+                OutlineItem::new(
+                    OutlineKind::Scenario,
                     &scenario.name.value,
                     "",
                     scenario.range,
@@ -177,7 +189,7 @@ impl Analysis {
     /// The contracts, reusable steps and scenarios whose names have the letters of `query` in this order, each with its path. The best
     /// matches come first.
     #[must_use]
-    pub fn search(&self, query: &str) -> Vec<(String, Item)> {
+    pub fn search(&self, query: &str) -> Vec<(String, OutlineItem)> {
         let (workspace, query) = (&self.current.workspace, query.to_lowercase());
         let mut found = Vec::new();
         for file in workspace.index().files() {
@@ -207,18 +219,21 @@ impl Analysis {
             .filter_map(|((.., name), path, export)| {
                 let range = workspace.model(path)?.items.spans().get(&export.item)?;
                 let kind = match export.space {
-                    Space::Contract => Kind::Contract,
-                    Space::Step => Kind::Step,
-                    Space::Scenario => Kind::Scenario,
+                    ExportNamespace::Contract => OutlineKind::Contract,
+                    ExportNamespace::Step => OutlineKind::Step,
+                    ExportNamespace::Scenario => OutlineKind::Scenario,
                 };
-                Some((path.to_string(), Item::new(kind, name, "", range, range)))
+                Some((
+                    path.to_string(),
+                    OutlineItem::new(kind, name, "", range, range),
+                ))
             });
         items.collect()
     }
 
     /// The previews and tests of a file, in their order. Only a file of the workspace has any.
     #[must_use]
-    pub fn lenses(&self, path: &str) -> Vec<Lens> {
+    pub fn lenses(&self, path: &str) -> Vec<RunLens> {
         let document = self
             .document(path)
             .filter(|_| self.current.workspace.has_file(path));
@@ -244,9 +259,9 @@ impl Analysis {
                     .iter()
                     .map(|step| (step.view().to_owned(), step.range)),
             ) {
-                lenses.push(Lens {
+                lenses.push(RunLens {
                     range,
-                    action: Action::Preview(format!("{}.{view}", slug(&scenario.name.value))),
+                    action: LensAction::Preview(format!("{}.{view}", slug(&scenario.name.value))),
                 });
             }
             let tests = scenario
@@ -270,18 +285,18 @@ fn test_lenses(
     title: TextRange,
     item: TextRange,
     tests: impl Iterator<Item = TextRange>,
-) -> Vec<Lens> {
+) -> Vec<RunLens> {
     let starts = tests.map(|test| TextRange::empty(test.start()));
-    let mut lenses: Vec<Lens> = starts
-        .map(|range| Lens {
+    let mut lenses: Vec<RunLens> = starts
+        .map(|range| RunLens {
             range,
-            action: Action::Tests(1, range),
+            action: LensAction::Tests(1, range),
         })
         .collect();
     if lenses.len() > 1 {
-        lenses.push(Lens {
+        lenses.push(RunLens {
             range: title,
-            action: Action::Tests(lenses.len(), item),
+            action: LensAction::Tests(lenses.len(), item),
         });
     }
     lenses

@@ -1,11 +1,11 @@
 //! Renames a contract, a field, a reusable step, or a source or step of a scenario. The compiler checks the result before the editor gets it.
 
-use super::Analysis;
-use super::document::{Document, words};
-use super::names::{Role, Symbol};
+use super::WorkspaceAnalysis;
+use super::document::{EditorDocument, words};
+use super::names::{OccurrenceRole, Symbol};
 use super::rename_field::FieldRename;
-use crate::ast::{Scenario, SinkRoute};
-use crate::check::{Lookup, StepKey};
+use crate::ast::{ScenarioDef, SinkRoute};
+use crate::check::{StepKey, WorkspaceLookup};
 use crate::workspace::Report;
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, Edit, Severity};
@@ -16,17 +16,17 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Ranges of one file with their new texts.
-pub(super) type Replacements = Vec<(TextRange, String)>;
+pub(super) type TextReplacements = Vec<(TextRange, String)>;
 
-/// The result of [`Analysis::rename`].
+/// The result of [`WorkspaceAnalysis::rename`].
 #[derive(Debug, Default)]
-pub struct Renamed {
+pub struct RenameEdits {
     pub edits: Vec<Edit>,
     /// What the user has to do or to know afterwards.
     pub note: Option<String>,
 }
 
-impl Analysis {
+impl WorkspaceAnalysis {
     /// The range of the name at `offset`.
     ///
     /// # Errors
@@ -60,7 +60,12 @@ impl Analysis {
     ///
     /// # Errors
     /// The reason why it cannot be renamed, such as a problem that the new name would cause.
-    pub fn rename(&mut self, path: &str, offset: TextSize, new: &str) -> Result<Renamed, String> {
+    pub fn rename(
+        &mut self,
+        path: &str,
+        offset: TextSize,
+        new: &str,
+    ) -> Result<RenameEdits, String> {
         self.rename_target(path, offset)?;
         if readable_name(new) != new || new == "input" {
             return Err(format!(
@@ -82,7 +87,7 @@ impl Analysis {
             ));
         }
         let field = match &symbol {
-            Symbol::Field { name, .. } if name == new => return Ok(Renamed::default()),
+            Symbol::Field { name, .. } if name == new => return Ok(RenameEdits::default()),
             Symbol::Field { contract, name } => {
                 Some(FieldRename::new(self, path, contract, name, new))
             }
@@ -169,7 +174,7 @@ impl Analysis {
             Some((view, _)) => Err(format!(
                 "{view} would get other columns; use `as` in its SQL, or rename the column in its step first"
             )),
-            None => Ok(Renamed {
+            None => Ok(RenameEdits {
                 edits,
                 note: field.and_then(|field| field.note()),
             }),
@@ -194,7 +199,7 @@ fn new_problem<'r>(before: &'r Report, after: &'r Report) -> Option<&'r Diagnost
         })
 }
 
-impl Document<'_> {
+impl EditorDocument<'_> {
     /// The old or the new name of a view, if a `with` in a scenario with one of these edits defines it too. The query would still compile, but
     /// read other rows.
     fn shadowed(
@@ -207,7 +212,7 @@ impl Document<'_> {
         else {
             return None;
         };
-        let is_edited = |scenario: &&Scenario| {
+        let is_edited = |scenario: &&ScenarioDef| {
             edits
                 .iter()
                 .any(|(range, _)| scenario.range.contains_range(*range))
@@ -234,12 +239,12 @@ impl Document<'_> {
             })
     }
 
-    fn renames(&self, symbol: &Symbol, new: &str) -> Replacements {
+    fn renames(&self, symbol: &Symbol, new: &str) -> TextReplacements {
         let insert = |at: TextSize, text: String| (TextRange::empty(at), text);
         let occurrences = self.occurrences(symbol);
         let mut edits = Vec::new();
         for name in &occurrences {
-            edits.push(if name.role == Role::Unnamed {
+            edits.push(if name.role == OccurrenceRole::Unnamed {
                 insert(name.range.end(), format!(" as {new}"))
             } else {
                 (name.range, new.to_owned())
@@ -284,7 +289,7 @@ impl Document<'_> {
                         });
                         edits.extend(
                             uses.iter()
-                                .filter(|name| name.role == Role::Use)
+                                .filter(|name| name.role == OccurrenceRole::Use)
                                 .map(|name| (name.range, new.to_owned())),
                         );
                     }

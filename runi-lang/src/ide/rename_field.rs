@@ -3,13 +3,13 @@
 //! In such a scenario, each column with the old name gets the new one, which must not occur there yet. Then no name can refer to something
 //! else afterwards. Data keeps the old name, so the contracts get a `@renamed_from`.
 
-use super::Analysis;
-use super::document::{Document, Word, arguments, child_text, tag_name, tokens, words};
+use super::WorkspaceAnalysis;
+use super::document::{EditorDocument, SqlWord, arguments, child_text, tag_name, tokens, words};
 use super::names::{Symbol, is_value};
-use super::rename::Replacements;
-use super::scope::{Scope, Table};
-use crate::ast::{Args, Scenario};
-use crate::check::Lookup;
+use super::rename::TextReplacements;
+use super::scope::{SqlScope, VisibleTable};
+use crate::ast::{ScenarioDef, TagArgs};
+use crate::check::WorkspaceLookup;
 use crate::lower::children;
 use crate::syntax::SyntaxKind;
 use crate::syntax::text::unquote;
@@ -29,7 +29,7 @@ pub(super) struct FieldRename<'a> {
 }
 
 /// The contracts that a scenario writes or checks, each with the number of steps above it.
-fn written(scenario: &Scenario) -> impl Iterator<Item = (&str, usize)> {
+fn written(scenario: &ScenarioDef) -> impl Iterator<Item = (&str, usize)> {
     let sinks = scenario
         .sinks
         .iter()
@@ -43,7 +43,7 @@ fn written(scenario: &Scenario) -> impl Iterator<Item = (&str, usize)> {
     )
 }
 
-fn contracts_of(scenario: &Scenario) -> impl Iterator<Item = &str> {
+fn contracts_of(scenario: &ScenarioDef) -> impl Iterator<Item = &str> {
     scenario
         .sources
         .iter()
@@ -54,7 +54,7 @@ fn contracts_of(scenario: &Scenario) -> impl Iterator<Item = &str> {
 impl<'a> FieldRename<'a> {
     /// Follows the field from `contract` through the scenarios, in both directions.
     pub(super) fn new(
-        analysis: &Analysis,
+        analysis: &WorkspaceAnalysis,
         path: &str,
         contract: &str,
         old: &'a str,
@@ -98,7 +98,7 @@ impl<'a> FieldRename<'a> {
         self.contracts.iter().map(String::as_str)
     }
 
-    fn scenarios<'d>(&self, document: &'d Document<'_>) -> Vec<&'d Scenario> {
+    fn scenarios<'d>(&self, document: &'d EditorDocument<'_>) -> Vec<&'d ScenarioDef> {
         document
             .scenarios()
             .filter(|scenario| contracts_of(scenario).any(|used| self.contracts.contains(used)))
@@ -125,7 +125,7 @@ impl<'a> FieldRename<'a> {
     /// The columns of each source and step with their types, as they have to be after the rename if `expected` is set.
     pub(super) fn columns(
         &self,
-        analysis: &Analysis,
+        analysis: &WorkspaceAnalysis,
         expected: bool,
     ) -> BTreeMap<String, Vec<(String, String)>> {
         let mut found = BTreeMap::new();
@@ -138,7 +138,7 @@ impl<'a> FieldRename<'a> {
         };
         for document in self.paths.iter().filter_map(|path| analysis.document(path)) {
             for scenario in self.scenarios(&document) {
-                for Table { name, columns } in document.tables(scenario, true) {
+                for VisibleTable { name, columns } in document.tables(scenario, true) {
                     let columns = columns
                         .into_iter()
                         .map(|column| (renamed(column.name), column.ty))
@@ -153,7 +153,7 @@ impl<'a> FieldRename<'a> {
         found
     }
 
-    pub(super) fn edits(&self, document: &Document<'_>) -> Result<Replacements, String> {
+    pub(super) fn edits(&self, document: &EditorDocument<'_>) -> Result<TextReplacements, String> {
         let mut ranges = Vec::new();
         for scenario in self.scenarios(document) {
             let tables = document.tables(scenario, true);
@@ -184,7 +184,7 @@ impl<'a> FieldRename<'a> {
                     .filter(|range| !is_in_scenario(range)),
             );
         }
-        let mut edits: Replacements = ranges
+        let mut edits: TextReplacements = ranges
             .into_iter()
             .map(|range| (range, self.new.to_owned()))
             .collect();
@@ -198,9 +198,9 @@ impl<'a> FieldRename<'a> {
     /// Why the column cannot be renamed in the whole scenario.
     fn obstacle(
         &self,
-        document: &Document<'_>,
-        scenario: &Scenario,
-        tables: &[Table],
+        document: &EditorDocument<'_>,
+        scenario: &ScenarioDef,
+        tables: &[VisibleTable],
     ) -> Option<String> {
         let (old, new) = (self.old, self.new);
         let by_hand = format!(
@@ -238,13 +238,13 @@ impl<'a> FieldRename<'a> {
     /// All places at which a scenario names the column.
     fn uses(
         &self,
-        document: &Document<'_>,
-        scenario: &Scenario,
-        tables: &[Table],
+        document: &EditorDocument<'_>,
+        scenario: &ScenarioDef,
+        tables: &[VisibleTable],
     ) -> Vec<TextRange> {
         let in_sql = |sql: &str, start: TextSize| {
             let words = words(sql, start);
-            let is_use = |(at, word): &(usize, &Word)| {
+            let is_use = |(at, word): &(usize, &SqlWord)| {
                 word.text == self.old && is_column(&words, *at, tables)
             };
             words
@@ -254,7 +254,7 @@ impl<'a> FieldRename<'a> {
                 .map(|(_, word)| word.range)
                 .collect::<Vec<_>>()
         };
-        let in_args = |args: &Args, names: &[&str]| {
+        let in_args = |args: &TagArgs, names: &[&str]| {
             let texts = names
                 .iter()
                 .filter_map(|name| args.named(name))
@@ -328,7 +328,7 @@ impl<'a> FieldRename<'a> {
     }
 
     /// Adds `@renamed_from` to the contracts of a file. It replaces one that the new name would contradict.
-    fn aliases(&self, document: &Document<'_>) -> Replacements {
+    fn aliases(&self, document: &EditorDocument<'_>) -> TextReplacements {
         let alias = format!(
             "@renamed_from({}, to={})",
             readable_name(self.old),
@@ -376,10 +376,10 @@ impl<'a> FieldRename<'a> {
 }
 
 /// Whether a word may be a column. A part of a struct, the type of a cast and the unit of `extract` or of an interval are not.
-fn is_column(words: &[Word], at: usize, tables: &[Table]) -> bool {
+fn is_column(words: &[SqlWord], at: usize, tables: &[VisibleTable]) -> bool {
     let back = |count: usize| at.checked_sub(count).and_then(|before| words.get(before));
     let follows = |count: usize, text: &str| back(count).is_some_and(|word| word.is(text));
-    let is_struct = |word: &Word| {
+    let is_struct = |word: &SqlWord| {
         tables.iter().any(|table| {
             table
                 .column(&word.text)
@@ -402,8 +402,8 @@ fn is_column(words: &[Word], at: usize, tables: &[Table]) -> bool {
         && !(is_type || is_unit || follows(1, ".") && back(2).is_some_and(is_struct))
 }
 
-impl Document<'_> {
-    fn scenarios(&self) -> impl Iterator<Item = &Scenario> {
+impl EditorDocument<'_> {
+    fn scenarios(&self) -> impl Iterator<Item = &ScenarioDef> {
         self.feature()
             .into_iter()
             .flat_map(|feature| &feature.scenarios)
@@ -416,13 +416,13 @@ impl Document<'_> {
     }
 
     /// Groups of contracts that have to agree on the name of a field: those that get the same column, and the sources of its values.
-    fn links<'s>(&self, scenario: &'s Scenario, field: &str) -> Vec<Vec<&'s str>> {
+    fn links<'s>(&self, scenario: &'s ScenarioDef, field: &str) -> Vec<Vec<&'s str>> {
         let tables = self.tables(scenario, true);
         let mut links = Vec::new();
         for (contract, steps) in
             written(scenario).filter(|(contract, _)| self.has_field(contract, field))
         {
-            let column = Scope::after(&tables, scenario, steps)
+            let column = SqlScope::after(&tables, scenario, steps)
                 .input
                 .and_then(|table| table.column(field));
             let origins = column

@@ -1,18 +1,18 @@
 //! The tables and columns that SQL can see in a scenario or in a reusable step.
 
-use super::document::{Document, Word};
-use crate::ast::{ParamType, Scenario, Spanned, StepDef};
-use crate::check::{ColumnFacts, Lookup, columns_of_views};
+use super::document::{EditorDocument, SqlWord};
+use crate::ast::{ParamType, ScenarioDef, Spanned, StepDef};
+use crate::check::{ColumnFacts, WorkspaceLookup, columns_of_views};
 use runi_model::contract::Contract;
 use runi_model::sql::readable_name;
 use runi_model::types::DataType;
 
-pub(super) struct Table {
+pub(super) struct VisibleTable {
     pub(super) name: String,
     pub(super) columns: Vec<ColumnFacts>,
 }
 
-impl Table {
+impl VisibleTable {
     pub(super) fn column(&self, name: &str) -> Option<&ColumnFacts> {
         self.columns.iter().find(|column| column.name == name)
     }
@@ -28,22 +28,22 @@ pub(super) fn written(name: &str) -> String {
 }
 
 /// The fields of a contract as the columns of a table.
-pub(super) fn table_of(name: String, contract: &Contract) -> Table {
+pub(super) fn table_of(name: String, contract: &Contract) -> VisibleTable {
     let columns = contract.fields.iter().map(|field| ColumnFacts {
         name: field.name.clone(),
         ty: field.ty.to_string(),
         field: Some((contract.name.clone(), field.name.clone())),
         ..ColumnFacts::default()
     });
-    Table {
+    VisibleTable {
         name,
         columns: columns.collect(),
     }
 }
 
-impl Document<'_> {
+impl EditorDocument<'_> {
     /// The sources of a scenario, and then its steps. Finding their columns costs as much as a check.
-    pub(super) fn tables(&self, scenario: &Scenario, with_columns: bool) -> Vec<Table> {
+    pub(super) fn tables(&self, scenario: &ScenarioDef, with_columns: bool) -> Vec<VisibleTable> {
         let feature = self.feature().filter(|_| with_columns);
         let mut columns = feature.into_iter().flat_map(|file| {
             columns_of_views(self.path, file, scenario, &self.lookup, self.engine)
@@ -54,7 +54,7 @@ impl Document<'_> {
             .map(|source| source.view())
             .chain(scenario.steps.iter().map(|step| step.view().to_owned()));
         names
-            .map(|name| Table {
+            .map(|name| VisibleTable {
                 name,
                 columns: columns.next().unwrap_or_default(),
             })
@@ -62,7 +62,7 @@ impl Document<'_> {
     }
 
     /// The input of a reusable step with its parameters as columns, the tables that it is given, and its output.
-    pub(super) fn tables_of_step(&self, step: &StepDef) -> Vec<Table> {
+    pub(super) fn tables_of_step(&self, step: &StepDef) -> Vec<VisibleTable> {
         let column = |name: String, ty: String| ColumnFacts {
             name,
             ty,
@@ -75,7 +75,7 @@ impl Document<'_> {
             .params
             .iter()
             .map(|param| column(format!("${}", param.name.value), param.ty.value.to_string()));
-        let mut tables = vec![Table {
+        let mut tables = vec![VisibleTable {
             name: "input".to_owned(),
             columns: params.chain(step.needs.iter().map(declared)).collect(),
         }];
@@ -86,7 +86,7 @@ impl Document<'_> {
                 }));
             }
         }
-        tables.push(Table {
+        tables.push(VisibleTable {
             name: step.name.value.clone(),
             columns: step.gives.iter().map(declared).collect(),
         });
@@ -96,16 +96,20 @@ impl Document<'_> {
 
 /// What one piece of SQL can see.
 #[derive(Clone, Copy)]
-pub(super) struct Scope<'t> {
+pub(super) struct SqlScope<'t> {
     /// The tables that a `select` can name.
-    pub(super) earlier: &'t [Table],
-    pub(super) input: Option<&'t Table>,
-    pub(super) output: Option<&'t Table>,
+    pub(super) earlier: &'t [VisibleTable],
+    pub(super) input: Option<&'t VisibleTable>,
+    pub(super) output: Option<&'t VisibleTable>,
 }
 
-impl<'t> Scope<'t> {
+impl<'t> SqlScope<'t> {
     /// For the step of a scenario with this index.
-    pub(super) fn of_step(tables: &'t [Table], scenario: &Scenario, index: usize) -> Self {
+    pub(super) fn of_step(
+        tables: &'t [VisibleTable],
+        scenario: &ScenarioDef,
+        index: usize,
+    ) -> Self {
         let own = scenario.sources.len() + index;
         let earlier = tables.get(..own).unwrap_or_default();
         let input = match scenario
@@ -124,7 +128,7 @@ impl<'t> Scope<'t> {
     }
 
     /// For a sink or a check below this number of steps.
-    pub(super) fn after(tables: &'t [Table], scenario: &Scenario, steps: usize) -> Self {
+    pub(super) fn after(tables: &'t [VisibleTable], scenario: &ScenarioDef, steps: usize) -> Self {
         let input = steps
             .checked_sub(1)
             .map_or(0, |last| scenario.sources.len() + last);
@@ -135,8 +139,8 @@ impl<'t> Scope<'t> {
         }
     }
 
-    /// For the result of [`Document::tables_of_step`].
-    pub(super) fn of_definition(tables: &'t [Table]) -> Self {
+    /// For the result of [`EditorDocument::tables_of_step`].
+    pub(super) fn of_definition(tables: &'t [VisibleTable]) -> Self {
         Self {
             earlier: tables.split_last().map_or(&[], |(_, earlier)| earlier),
             input: tables.first(),
@@ -144,7 +148,7 @@ impl<'t> Scope<'t> {
         }
     }
 
-    pub(super) fn table(self, name: &str) -> Option<&'t Table> {
+    pub(super) fn table(self, name: &str) -> Option<&'t VisibleTable> {
         if name == "input" {
             self.input
         } else {
@@ -153,7 +157,7 @@ impl<'t> Scope<'t> {
     }
 
     /// The tables that SQL reads with `from` and `join`.
-    pub(super) fn read_by(self, words: &[Word]) -> Vec<Read<'t>> {
+    pub(super) fn read_by(self, words: &[SqlWord]) -> Vec<FromItem<'t>> {
         const CLAUSES: [&str; 7] = [
             "select", "where", "group", "having", "qualify", "order", "limit",
         ];
@@ -180,7 +184,7 @@ impl<'t> Scope<'t> {
                     .skip(before + 2)
                     .find(|next| !next.is("as"))
                     .filter(|next| next.is_name());
-                found.push(Read {
+                found.push(FromItem {
                     table,
                     word: before + 1,
                     alias: alias.map(|alias| alias.text.clone()),
@@ -191,7 +195,7 @@ impl<'t> Scope<'t> {
     }
 
     /// The table that `name.` refers to.
-    pub(super) fn qualified(self, name: &str, read: &[Read<'t>]) -> Option<&'t Table> {
+    pub(super) fn qualified(self, name: &str, read: &[FromItem<'t>]) -> Option<&'t VisibleTable> {
         read.iter()
             .find(|read| read.alias.as_deref() == Some(name))
             .map(|read| read.table)
@@ -200,8 +204,8 @@ impl<'t> Scope<'t> {
 }
 
 /// A table after `from` or `join`.
-pub(super) struct Read<'t> {
-    pub(super) table: &'t Table,
+pub(super) struct FromItem<'t> {
+    pub(super) table: &'t VisibleTable,
     /// The index of its name.
     pub(super) word: usize,
     /// The next name. If this is a keyword, nothing is qualified with it.

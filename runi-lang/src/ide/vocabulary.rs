@@ -4,22 +4,22 @@ use runi_model::contract::{Classification, CompatibilityMode, Duplicates, FORMAT
 use runi_model::interval::IntervalUnit;
 use runi_model::ir::{AlertEvent, ConnectorType};
 
-pub(super) struct Tag {
+pub(super) struct TagHelp {
     name: &'static str,
     /// Separated by spaces. Sources and sinks also have those of their type.
     pub(super) arguments: &'static str,
     pub(super) meaning: &'static str,
 }
 
-const fn described(name: &'static str, arguments: &'static str, meaning: &'static str) -> Tag {
-    Tag {
+const fn described(name: &'static str, arguments: &'static str, meaning: &'static str) -> TagHelp {
+    TagHelp {
         name,
         arguments,
         meaning,
     }
 }
 
-const TAGS: &[Tag] = &[
+const TAGS: &[TagHelp] = &[
     described(
         "module",
         "layer domain",
@@ -222,7 +222,7 @@ const TAGS: &[Tag] = &[
 ];
 
 /// `name` has no `@`.
-pub(super) fn tag(name: &str) -> Option<&'static Tag> {
+pub(super) fn tag(name: &str) -> Option<&'static TagHelp> {
     TAGS.iter().find(|tag| tag.name == name)
 }
 

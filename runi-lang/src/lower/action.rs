@@ -1,9 +1,9 @@
 //! Reads the actions of a `@do`.
 
 use super::args::TagNode;
-use super::context::{Context, Seen, unquoted};
+use super::context::{LowerContext, SeenNames, unquoted};
 use super::sql::{BodyText, token_range};
-use crate::ast::{Action, DoBlock, Spanned, Sql, StepBody};
+use crate::ast::{DoBlock, Spanned, SpannedSql, StepAction, StepBody};
 use crate::syntax::{SyntaxKind, SyntaxToken};
 use rowan::TextRange;
 use runi_model::diagnostics::nearest_word;
@@ -12,7 +12,7 @@ use runi_model::diagnostics::syntax as codes;
 const FORMS: &str = "write `column = expression`, `rename a to b`, `drop a, b`, `keep a, b`, `drop where e`, `keep where e`, or a query that begins with `select` or `with`";
 
 /// Reads a `@do`. The parser has reported a missing body.
-pub(super) fn do_block(cx: &mut Context<'_>, tag: &TagNode) -> Option<DoBlock> {
+pub(super) fn do_block(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<DoBlock> {
     let body = BodyText::new(&tag.body()?);
     let action = if tag.is_body_broken() {
         None
@@ -21,7 +21,7 @@ pub(super) fn do_block(cx: &mut Context<'_>, tag: &TagNode) -> Option<DoBlock> {
     };
     Some(DoBlock {
         title: tag.title(),
-        action: action.unwrap_or(Action::Broken),
+        action: action.unwrap_or(StepAction::Broken),
         range: body.range,
     })
 }
@@ -61,22 +61,22 @@ fn is_bracketed_query(tokens: &[SyntaxToken]) -> bool {
 }
 
 /// Reads the action of a `@do`. `None` when it is invalid, which is reported.
-fn action(cx: &mut Context<'_>, body: &BodyText) -> Option<Action> {
+fn action(cx: &mut LowerContext<'_>, body: &BodyText) -> Option<StepAction> {
     let tokens = body.tokens.as_slice();
     if is_bracketed_query(tokens) {
-        return Some(Action::Query(body.whole()));
+        return Some(StepAction::Query(body.whole()));
     }
     match verb(tokens) {
-        Some("select" | "with") => Some(Action::Query(body.whole())),
+        Some("select" | "with") => Some(StepAction::Query(body.whole())),
         Some(verb @ ("drop" | "keep")) if is_word(tokens.get(1), "where") => {
             let Some(condition) = tokens.get(2..).and_then(|condition| body.part(condition)) else {
                 unreadable(cx, body.range, &format!("`{verb} where` needs a condition"));
                 return None;
             };
             Some(if verb == "drop" {
-                Action::DropWhere(condition)
+                StepAction::DropWhere(condition)
             } else {
-                Action::KeepWhere(condition)
+                StepAction::KeepWhere(condition)
             })
         }
         Some(verb) => columns(cx, body, verb, tokens.get(1..).unwrap_or_default()),
@@ -84,7 +84,7 @@ fn action(cx: &mut Context<'_>, body: &BodyText) -> Option<Action> {
     }
 }
 
-fn unreadable(cx: &mut Context<'_>, range: TextRange, message: &str) {
+fn unreadable(cx: &mut LowerContext<'_>, range: TextRange, message: &str) {
     cx.report(codes::unreadable_action(cx.place(range), message, FORMS));
 }
 
@@ -114,11 +114,11 @@ fn column(token: &SyntaxToken) -> Option<Spanned<String>> {
 
 /// `rename a to b, …`, `drop a, …`, `keep a, …`.
 fn columns(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     body: &BodyText,
     verb: &str,
     tokens: &[SyntaxToken],
-) -> Option<Action> {
+) -> Option<StepAction> {
     let mut new_names = Vec::new();
     let mut columns: Vec<Spanned<String>> = Vec::new();
     for part in split(tokens) {
@@ -150,19 +150,19 @@ fn columns(
             }
         }
     }
-    let mut seen = Seen::default();
+    let mut seen = SeenNames::default();
     for column in &columns {
         cx.declare_in(&mut seen, &column.value, column.range, "the column");
     }
     Some(match verb {
-        "rename" => Action::Rename(columns.into_iter().zip(new_names).collect()),
-        "drop" => Action::DropColumns(columns),
-        _ => Action::KeepColumns(columns),
+        "rename" => StepAction::Rename(columns.into_iter().zip(new_names).collect()),
+        "drop" => StepAction::DropColumns(columns),
+        _ => StepAction::KeepColumns(columns),
     })
 }
 
 /// Reports a part of a list that begins an action of another kind. Returns whether it does.
-fn report_other_action(cx: &mut Context<'_>, part: &[SyntaxToken], range: TextRange) -> bool {
+fn report_other_action(cx: &mut LowerContext<'_>, part: &[SyntaxToken], range: TextRange) -> bool {
     let found = match verb(part) {
         Some(verb) if part.len() > 1 => verb,
         _ if is_equals(part.get(1)) => "column = expression",
@@ -173,9 +173,13 @@ fn report_other_action(cx: &mut Context<'_>, part: &[SyntaxToken], range: TextRa
 }
 
 /// `column = expression, …`.
-fn assignments(cx: &mut Context<'_>, body: &BodyText, tokens: &[SyntaxToken]) -> Option<Action> {
-    let mut result: Vec<(Spanned<String>, Sql)> = Vec::new();
-    let mut seen = Seen::default();
+fn assignments(
+    cx: &mut LowerContext<'_>,
+    body: &BodyText,
+    tokens: &[SyntaxToken],
+) -> Option<StepAction> {
+    let mut result: Vec<(Spanned<String>, SpannedSql)> = Vec::new();
+    let mut seen = SeenNames::default();
     let mut is_broken = false;
     for part in split(tokens) {
         let range = token_range(part).unwrap_or(body.range);
@@ -215,12 +219,12 @@ fn assignments(cx: &mut Context<'_>, body: &BodyText, tokens: &[SyntaxToken]) ->
             None => result.push((column, expression)),
         }
     }
-    (!is_broken).then_some(Action::Assign(result))
+    (!is_broken).then_some(StepAction::Assign(result))
 }
 
 /// Reports parts of a step that exclude each other, and removes one of them, so that later checks do not report it again.
-pub(super) fn check_body(cx: &mut Context<'_>, body: &mut StepBody) {
-    let is_query = |block: &DoBlock| matches!(block.action, Action::Query(_));
+pub(super) fn check_body(cx: &mut LowerContext<'_>, body: &mut StepBody) {
+    let is_query = |block: &DoBlock| matches!(block.action, StepAction::Query(_));
     if let Some(query) = body.actions.iter().position(is_query)
         && body.actions.len() > 1
     {
@@ -237,11 +241,14 @@ pub(super) fn check_body(cx: &mut Context<'_>, body: &mut StepBody) {
         let when = cx.place(when.sql.range);
         let place = cx.place(block.range);
         let diagnostic = match &block.action {
-            Action::Query(_) => codes::guarded_query(when, place),
-            Action::Rename(_) => codes::guarded_shape_change(place, "rename", when),
-            Action::DropColumns(_) => codes::guarded_shape_change(place, "drop", when),
-            Action::KeepColumns(_) => codes::guarded_shape_change(place, "keep", when),
-            Action::Assign(_) | Action::DropWhere(_) | Action::KeepWhere(_) | Action::Broken => {
+            StepAction::Query(_) => codes::guarded_query(when, place),
+            StepAction::Rename(_) => codes::guarded_shape_change(place, "rename", when),
+            StepAction::DropColumns(_) => codes::guarded_shape_change(place, "drop", when),
+            StepAction::KeepColumns(_) => codes::guarded_shape_change(place, "keep", when),
+            StepAction::Assign(_)
+            | StepAction::DropWhere(_)
+            | StepAction::KeepWhere(_)
+            | StepAction::Broken => {
                 continue;
             }
         };

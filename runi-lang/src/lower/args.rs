@@ -1,8 +1,8 @@
 //! Reads tags and converts their arguments.
 
-use super::context::{Context, Seen, child, children, name, tokens, unquoted};
-use crate::ast::{Arg, ArgValue, Args, Spanned};
-use crate::syntax::tags::{TagPlace, nearest_tag, tags_at};
+use super::context::{LowerContext, SeenNames, child, children, name, tokens, unquoted};
+use crate::ast::{ArgValue, Spanned, TagArg, TagArgs};
+use crate::syntax::tags::{TagPosition, nearest_tag, tags_at};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::{NodeOrToken, TextRange};
@@ -17,7 +17,7 @@ pub(super) struct TagNode {
     /// Without `@`.
     pub(super) name: String,
     pub(super) name_range: TextRange,
-    pub(super) args: Args,
+    pub(super) args: TagArgs,
 }
 
 impl TagNode {
@@ -69,19 +69,19 @@ pub(super) fn tag(node: &SyntaxNode) -> Option<TagNode> {
 }
 
 /// The arguments of a node that may have a list of them.
-pub(super) fn arguments_below(node: &SyntaxNode) -> Args {
-    child(node, SyntaxKind::ArgList).map_or_else(Args::default, |list| arguments(&list))
+pub(super) fn arguments_below(node: &SyntaxNode) -> TagArgs {
+    child(node, SyntaxKind::ArgList).map_or_else(TagArgs::default, |list| arguments(&list))
 }
 
 /// Reads a list of arguments. Those without a value are left out; the parser has reported them.
-pub(super) fn arguments(list: &SyntaxNode) -> Args {
+pub(super) fn arguments(list: &SyntaxNode) -> TagArgs {
     let argument = |arg: SyntaxNode| {
-        Some(Arg {
+        Some(TagArg {
             name: name(&arg),
             value: value(&child(&arg, SyntaxKind::Value)?),
         })
     };
-    Args {
+    TagArgs {
         items: children(list, SyntaxKind::Arg)
             .filter_map(argument)
             .collect(),
@@ -112,7 +112,7 @@ pub(super) fn text(value: &Spanned<ArgValue>) -> Spanned<String> {
     Spanned::new(value.value.as_str().to_owned(), value.range)
 }
 
-impl Context<'_> {
+impl LowerContext<'_> {
     /// Reports invalid arguments: named ones that are not in `known`, more than `positional` unnamed ones, and repeated ones.
     pub(super) fn check_args(&mut self, tag: &TagNode, positional: usize, known: &[&str]) {
         self.check_repeated_args(&tag.args);
@@ -153,8 +153,8 @@ impl Context<'_> {
     }
 
     /// Reports arguments that are named twice.
-    pub(super) fn check_repeated_args(&mut self, args: &Args) {
-        let mut seen = Seen::default();
+    pub(super) fn check_repeated_args(&mut self, args: &TagArgs) {
+        let mut seen = SeenNames::default();
         for name in args.items.iter().filter_map(|arg| arg.name.as_ref()) {
             self.declare_in(&mut seen, &name.value, name.range, "the argument");
         }
@@ -221,7 +221,7 @@ impl Context<'_> {
         example: &str,
     ) -> Vec<String> {
         let mut texts = Vec::new();
-        let mut seen = Seen::default();
+        let mut seen = SeenNames::default();
         for Spanned { value, range } in tag.args.positional().map(text) {
             match seen.insert(&value, range) {
                 Some(first) => self.duplicate(range, &format!("`{value}`"), first),
@@ -321,7 +321,7 @@ impl Context<'_> {
     pub(super) fn unknown_tag(
         &mut self,
         tag: &TagNode,
-        places: &[TagPlace],
+        places: &[TagPosition],
     ) -> Option<&'static str> {
         let known: Vec<&str> = places.iter().flat_map(|place| tags_at(*place)).collect();
         let near = nearest_tag(&tag.name, places);

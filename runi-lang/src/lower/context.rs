@@ -1,16 +1,16 @@
 //! The state of lowering, and accessors for nodes.
 
 use super::args::{self, TagNode};
-use crate::ast::{Spanned, Spans};
+use crate::ast::{ItemSpans, Spanned};
 use crate::syntax::text::{dedent, unquote};
-use crate::syntax::{MAX_PROBLEMS, Parse, SyntaxKind, SyntaxNode, SyntaxToken};
+use crate::syntax::{MAX_PROBLEMS, ParsedTree, SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::syntax as codes;
 use rustc_hash::FxHashMap;
 
 /// The file's path and its diagnostics so far.
-pub(super) struct Context<'a> {
+pub(super) struct LowerContext<'a> {
     path: &'a str,
     diagnostics: Vec<Diagnostic>,
     /// How many of them the parser reported.
@@ -23,8 +23,8 @@ pub(super) struct Context<'a> {
     pub(super) misnamed: Option<TextRange>,
 }
 
-impl<'a> Context<'a> {
-    pub(super) fn new(path: &'a str, parse: &Parse) -> Self {
+impl<'a> LowerContext<'a> {
+    pub(super) fn new(path: &'a str, parse: &ParsedTree) -> Self {
         let diagnostics: Vec<Diagnostic> = parse
             .problems
             .iter()
@@ -112,7 +112,7 @@ impl<'a> Context<'a> {
     /// Records the range of an item. Reports a duplicate and returns false for it.
     pub(super) fn declare(
         &mut self,
-        spans: &mut Spans,
+        spans: &mut ItemSpans,
         key: String,
         range: TextRange,
         what: &str,
@@ -127,7 +127,12 @@ impl<'a> Context<'a> {
     }
 
     /// Records the range of a tag that may appear once. Reports a duplicate and returns false for it.
-    pub(super) fn declare_tag(&mut self, spans: &mut Spans, key: String, tag: &TagNode) -> bool {
+    pub(super) fn declare_tag(
+        &mut self,
+        spans: &mut ItemSpans,
+        key: String,
+        tag: &TagNode,
+    ) -> bool {
         if let Some(first) = spans.get(&key) {
             self.duplicate(tag.name_range, &format!("`@{}`", tag.name), first);
             return false;
@@ -139,7 +144,7 @@ impl<'a> Context<'a> {
     /// Records a name in a list. Reports a duplicate and returns false for it.
     pub(super) fn declare_in(
         &mut self,
-        seen: &mut Seen,
+        seen: &mut SeenNames,
         name: &str,
         range: TextRange,
         what: &str,
@@ -154,9 +159,9 @@ impl<'a> Context<'a> {
 
 /// The names in a list, with the range of their first occurrence.
 #[derive(Default)]
-pub(super) struct Seen(FxHashMap<String, TextRange>);
+pub(super) struct SeenNames(FxHashMap<String, TextRange>);
 
-impl Seen {
+impl SeenNames {
     /// Records a name. Returns the range of its first occurrence if there was one.
     pub(super) fn insert(&mut self, name: &str, range: TextRange) -> Option<TextRange> {
         if let Some(first) = self.0.get(name) {

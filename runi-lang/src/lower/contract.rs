@@ -1,11 +1,11 @@
 //! Reads contracts and their tags.
 
 use super::args::{TagNode, text};
-use super::context::{Context, Seen, children, doc, tags, tokens};
+use super::context::{LowerContext, SeenNames, children, doc, tags, tokens};
 use super::field;
 use super::sql::one_line;
-use crate::ast::Spans;
-use crate::syntax::tags::{TagPlace, places_of};
+use crate::ast::ItemSpans;
+use crate::syntax::tags::{TagPosition, places_of};
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use runi_model::contract::{
     Accept, Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Freshness, Key,
@@ -28,15 +28,15 @@ const REPEATABLE: &[&str] = &[
 #[derive(Default)]
 struct SeenTags {
     counts: FxHashMap<String, usize>,
-    rules: Seen,
+    rules: SeenNames,
 }
 
 /// Reads a contract whose name is already declared, and records the ranges of its parts in `spans`.
 pub(super) fn contract(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     item: &SyntaxNode,
     name: String,
-    spans: &mut Spans,
+    spans: &mut ItemSpans,
 ) -> Contract {
     let mut contract = Contract::new(name);
     contract.doc = doc(item);
@@ -60,20 +60,20 @@ pub(super) fn contract(
 }
 
 fn contract_tag(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     tag: &TagNode,
     contract: &mut Contract,
-    spans: &mut Spans,
+    spans: &mut ItemSpans,
     seen: &mut SeenTags,
 ) {
     match places_of(&tag.name) {
-        Some(places) if places.contains(&TagPlace::Contract) => {}
-        Some(places) if places.contains(&TagPlace::Field) => {
+        Some(places) if places.contains(&TagPosition::Contract) => {}
+        Some(places) if places.contains(&TagPosition::Field) => {
             return cx.misplaced(tag, "put it on the line of the field");
         }
         Some(_) => return cx.misplaced(tag, "move it to a feature file"),
         None => {
-            if let Some(near) = cx.unknown_tag(tag, &[TagPlace::Contract]) {
+            if let Some(near) = cx.unknown_tag(tag, &[TagPosition::Contract]) {
                 contract_tag(cx, &tag.renamed(near), contract, spans, seen);
             }
             return;
@@ -150,7 +150,7 @@ fn contract_tag(
 }
 
 /// `@classification` of a contract or a field.
-pub(super) fn classification(cx: &mut Context<'_>, tag: &TagNode) -> Option<Classification> {
+pub(super) fn classification(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Classification> {
     let value = cx.single(tag, "a level", "@classification(internal)")?;
     cx.one_of(
         &value,
@@ -161,18 +161,18 @@ pub(super) fn classification(cx: &mut Context<'_>, tag: &TagNode) -> Option<Clas
 }
 
 /// The last day of a deprecated contract or field, if it is given.
-pub(super) fn deprecated(cx: &mut Context<'_>, tag: &TagNode) -> Option<Date> {
+pub(super) fn deprecated(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Date> {
     cx.check_args(tag, 0, &["until"]);
     until(cx, tag)
 }
 
 /// The date in `until=`.
-pub(super) fn until(cx: &mut Context<'_>, tag: &TagNode) -> Option<Date> {
+pub(super) fn until(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Date> {
     let value = tag.args.named("until")?;
     cx.parsed(value, "date").map(|date| date.value)
 }
 
-fn compatibility(cx: &mut Context<'_>, tag: &TagNode) -> Compatibility {
+fn compatibility(cx: &mut LowerContext<'_>, tag: &TagNode) -> Compatibility {
     cx.check_args(tag, 1, &["history"]);
     let mut result = Compatibility::default();
     let (mode, history) = (tag.args.positional().next(), tag.args.named("history"));
@@ -206,7 +206,7 @@ fn compatibility(cx: &mut Context<'_>, tag: &TagNode) -> Compatibility {
 }
 
 /// The columns and policies of `@key` and `@unique`.
-fn set_key(cx: &mut Context<'_>, tag: &TagNode) -> Option<Key> {
+fn set_key(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Key> {
     cx.check_args(tag, usize::MAX, &["duplicates", "order", "on_fail"]);
     let columns = cx.required_list(tag, "a column", &format!("@{}(column)", tag.name));
     let (duplicates, order) = (duplicates(cx, tag), tag.args.named("order").map(text));
@@ -232,7 +232,7 @@ fn set_key(cx: &mut Context<'_>, tag: &TagNode) -> Option<Key> {
 }
 
 /// The `duplicates=` of `@key` and `@unique`.
-pub(super) fn duplicates(cx: &mut Context<'_>, tag: &TagNode) -> Duplicates {
+pub(super) fn duplicates(cx: &mut LowerContext<'_>, tag: &TagNode) -> Duplicates {
     let value = tag.args.named("duplicates");
     value
         .and_then(|value| {
@@ -247,11 +247,11 @@ pub(super) fn duplicates(cx: &mut Context<'_>, tag: &TagNode) -> Duplicates {
 }
 
 fn rule(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     tag: &TagNode,
     contract: &mut Contract,
-    spans: &mut Spans,
-    titles: &mut Seen,
+    spans: &mut ItemSpans,
+    titles: &mut SeenNames,
 ) {
     cx.check_args(tag, 0, &["on_fail"]);
     let on_fail = cx.on_fail(tag);
@@ -277,7 +277,7 @@ fn rule(
     });
 }
 
-fn reference(cx: &mut Context<'_>, tag: &TagNode) -> Option<Reference> {
+fn reference(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Reference> {
     const EXAMPLE: &str = "@references(column, Contract.column)";
     cx.check_args(tag, 2, &["on_fail"]);
     let on_fail = cx.on_fail(tag);
@@ -302,7 +302,7 @@ fn reference(cx: &mut Context<'_>, tag: &TagNode) -> Option<Reference> {
     })
 }
 
-fn freshness(cx: &mut Context<'_>, tag: &TagNode) -> Option<Freshness> {
+fn freshness(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Freshness> {
     const EXAMPLE: &str = "@freshness(15m, on=column)";
     cx.check_args(tag, 1, &["on"]);
     let within = cx.required(tag, "the maximum age of the newest row", EXAMPLE)?;
@@ -314,7 +314,7 @@ fn freshness(cx: &mut Context<'_>, tag: &TagNode) -> Option<Freshness> {
     })
 }
 
-fn renamed(cx: &mut Context<'_>, tag: &TagNode) -> Option<Renamed> {
+fn renamed(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Renamed> {
     const EXAMPLE: &str = "@renamed_from(old, to=new, until=2027-03-31)";
     cx.check_args(tag, 1, &["to", "until"]);
     let from = cx.required(tag, "the old name", EXAMPLE)?;
@@ -328,7 +328,7 @@ fn renamed(cx: &mut Context<'_>, tag: &TagNode) -> Option<Renamed> {
 }
 
 /// `@accept` of a contract, or above a scenario or step.
-pub(super) fn accept(cx: &mut Context<'_>, tag: &TagNode) -> Option<Accept> {
+pub(super) fn accept(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Accept> {
     const EXAMPLE: &str = "@accept(F004, on=field, until=2027-01-31, because=\"why\", by=\"@who\")";
     cx.check_args(tag, 1, &["on", "until", "because", "by"]);
     let rule = cx.required(tag, "the rule to accept", EXAMPLE)?;
@@ -344,7 +344,7 @@ pub(super) fn accept(cx: &mut Context<'_>, tag: &TagNode) -> Option<Accept> {
     })
 }
 
-fn drift(cx: &mut Context<'_>, tag: &TagNode, contract: &mut Contract) {
+fn drift(cx: &mut LowerContext<'_>, tag: &TagNode, contract: &mut Contract) {
     cx.check_args(tag, 0, &["missing", "extra", "retyped", "reordered"]);
     if tag.args.items.is_empty() {
         cx.missing_argument(tag, "a kind of drift", "@drift(extra=fail)");

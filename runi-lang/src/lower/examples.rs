@@ -1,20 +1,20 @@
 //! Reads `Examples:` blocks.
 
 use super::args::arguments_below;
-use super::context::{Context, Seen, children, title, tokens};
+use super::context::{LowerContext, SeenNames, children, title, tokens};
 use super::sql::inside_quotes;
-use crate::ast::{Examples, Spanned, Table, TableRow};
+use crate::ast::{ExampleTable, ExamplesBlock, Spanned, TableRow};
 use crate::syntax::text::{unquote, without_comment};
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{NodeOrToken, TextRange, TextSize};
 use runi_model::diagnostics::syntax as codes;
 
 /// Reads the `Examples:` blocks of a scenario or a reusable step.
-pub(super) fn examples(cx: &mut Context<'_>, item: &SyntaxNode) -> Vec<Examples> {
-    let blocks: Vec<Examples> = children(item, SyntaxKind::Examples)
+pub(super) fn examples(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Vec<ExamplesBlock> {
+    let blocks: Vec<ExamplesBlock> = children(item, SyntaxKind::Examples)
         .filter_map(|node| block(cx, &node))
         .collect();
-    let mut seen = Seen::default();
+    let mut seen = SeenNames::default();
     for Spanned {
         value: title,
         range,
@@ -27,11 +27,11 @@ pub(super) fn examples(cx: &mut Context<'_>, item: &SyntaxNode) -> Vec<Examples>
     blocks
 }
 
-fn block(cx: &mut Context<'_>, node: &SyntaxNode) -> Option<Examples> {
+fn block(cx: &mut LowerContext<'_>, node: &SyntaxNode) -> Option<ExamplesBlock> {
     let title = title(node)?;
     let args = arguments_below(node);
     cx.check_repeated_args(&args);
-    let (mut input, mut output): (Vec<Table>, Vec<Table>) = (Vec::new(), Vec::new());
+    let (mut input, mut output): (Vec<ExampleTable>, Vec<ExampleTable>) = (Vec::new(), Vec::new());
     let mut is_output = false;
     let mut name: Option<Spanned<String>> = None;
     for part in node.children_with_tokens() {
@@ -73,7 +73,7 @@ fn block(cx: &mut Context<'_>, node: &SyntaxNode) -> Option<Examples> {
     if let Some((what, help)) = missing.filter(|_| !cx.is_damaged(node.text_range())) {
         cx.report(codes::incomplete_example(cx.place(title.range), what, help));
     }
-    Some(Examples {
+    Some(ExamplesBlock {
         title,
         args,
         input,
@@ -83,11 +83,11 @@ fn block(cx: &mut Context<'_>, node: &SyntaxNode) -> Option<Examples> {
 }
 
 /// The range of a table's name, or of the table if it has none.
-fn name_range(table: &Table) -> TextRange {
+fn name_range(table: &ExampleTable) -> TextRange {
     table.name.as_ref().map_or(table.range, |name| name.range)
 }
 
-fn names_equal(a: &Table, b: &Table) -> bool {
+fn names_equal(a: &ExampleTable, b: &ExampleTable) -> bool {
     a.name.as_ref().map(|name| &name.value) == b.name.as_ref().map(|name| &name.value)
 }
 
@@ -113,11 +113,15 @@ fn table_name(parts: &[SyntaxToken]) -> Option<Spanned<String>> {
     ))
 }
 
-fn table(cx: &mut Context<'_>, node: &SyntaxNode, name: Option<Spanned<String>>) -> Option<Table> {
+fn table(
+    cx: &mut LowerContext<'_>,
+    node: &SyntaxNode,
+    name: Option<Spanned<String>>,
+) -> Option<ExampleTable> {
     let mut lines = children(node, SyntaxKind::TableRow);
     let first = lines.next()?;
     let mut header: Vec<Spanned<String>> = Vec::new();
-    let mut seen = Seen::default();
+    let mut seen = SeenNames::default();
     for cell in cells(&first) {
         let column = Spanned::new(cell.value.unwrap_or_default(), cell.range);
         if column.value.is_empty() {
@@ -148,7 +152,7 @@ fn table(cx: &mut Context<'_>, node: &SyntaxNode, name: Option<Spanned<String>>)
             ));
         }
     }
-    Some(Table {
+    Some(ExampleTable {
         name,
         header,
         rows,

@@ -1,28 +1,28 @@
 //! Reads the fields of contracts.
 
 use super::args::{TagNode, text};
-use super::context::{Context, children, name, tags};
+use super::context::{LowerContext, children, name, tags};
 use super::contract::{classification, deprecated, duplicates};
-use super::types::TypePlace;
-use crate::ast::{ArgValue, Spanned, Spans};
-use crate::syntax::tags::{TagPlace, places_of};
+use super::types::TypePosition;
+use crate::ast::{ArgValue, ItemSpans, Spanned};
+use crate::syntax::tags::{TagPosition, places_of};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use runi_model::contract::{Field, Key, Mask, ValueRange};
 
 /// Reads a field. A duplicate is reported and left out.
 pub(super) fn field(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     node: &SyntaxNode,
     contract: &str,
-    spans: &mut Spans,
+    spans: &mut ItemSpans,
 ) -> Option<Field> {
     let name = name(node)?;
     let key = format!("{contract}/field/{}", name.value);
     if !cx.declare(spans, key.clone(), name.range, "the field") {
         return None;
     }
-    let ty = cx.type_below(node, TypePlace::Contract);
+    let ty = cx.type_below(node, TypePosition::Contract);
     spans.0.insert(format!("{key}/type"), ty.range);
     let mut field = Field::new(name.value, ty.value);
     let mut descriptions = children(node, SyntaxKind::Description);
@@ -34,12 +34,12 @@ pub(super) fn field(
     }
     for tag in tags(node) {
         match places_of(&tag.name) {
-            Some(places) if places.contains(&TagPlace::Field) => {
+            Some(places) if places.contains(&TagPosition::Field) => {
                 if cx.declare_tag(spans, format!("{key}/@{}", tag.name), &tag) {
                     field_tag(cx, &tag, &mut field);
                 }
             }
-            Some(places) if places.contains(&TagPlace::Contract) => {
+            Some(places) if places.contains(&TagPosition::Contract) => {
                 cx.misplaced(
                     &tag,
                     "put it on a line of its own; it belongs to the contract",
@@ -47,7 +47,7 @@ pub(super) fn field(
             }
             Some(_) => cx.misplaced(&tag, "move it to a feature file"),
             None => {
-                if let Some(near) = cx.unknown_tag(&tag, &[TagPlace::Field]) {
+                if let Some(near) = cx.unknown_tag(&tag, &[TagPosition::Field]) {
                     field_tag(cx, &tag.renamed(near), &mut field);
                 }
             }
@@ -56,7 +56,7 @@ pub(super) fn field(
     Some(field)
 }
 
-fn field_tag(cx: &mut Context<'_>, tag: &TagNode, field: &mut Field) {
+fn field_tag(cx: &mut LowerContext<'_>, tag: &TagNode, field: &mut Field) {
     match tag.name.as_str() {
         "required" => {
             cx.check_args(tag, 0, &["on_fail"]);
@@ -157,7 +157,7 @@ fn sql_literal(value: &ArgValue) -> String {
 }
 
 /// The arguments of `@range` and `@length`.
-fn bounds(cx: &mut Context<'_>, tag: &TagNode, example: &str) -> Option<ValueRange> {
+fn bounds(cx: &mut LowerContext<'_>, tag: &TagNode, example: &str) -> Option<ValueRange> {
     cx.check_args(tag, 0, &["min", "max", "exclusive", "on_fail"]);
     let bound = |name| tag.text(name).map(|value| value.value);
     let (min, max) = (bound("min"), bound("max"));
@@ -178,7 +178,7 @@ fn bounds(cx: &mut Context<'_>, tag: &TagNode, example: &str) -> Option<ValueRan
     })
 }
 
-fn mask(cx: &mut Context<'_>, tag: &TagNode) -> Option<Mask> {
+fn mask(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Mask> {
     let kind = cx.required(tag, "a kind of mask", "@mask(hash)")?;
     let kind = cx.choice(
         &kind,

@@ -1,22 +1,22 @@
 //! Spellings of earlier versions. They still work, give a warning, and are rewritten by `runi fix`.
 
 use super::args::{TagNode, text};
-use super::context::{Context, child, children, name, tokens, unquoted};
+use super::context::{LowerContext, child, children, name, tokens, unquoted};
 use super::sql::inside_quotes;
-use crate::ast::{Arg, ArgValue, Args, Spanned, Sql};
+use crate::ast::{ArgValue, Spanned, SpannedSql, TagArg, TagArgs};
 use crate::syntax::text::quote;
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::TextRange;
 use runi_model::diagnostics::syntax as codes;
 
-impl Context<'_> {
+impl LowerContext<'_> {
     fn legacy(&mut self, what: &str, range: TextRange, new: &str) {
         self.report(codes::legacy_spelling(self.place(range), what, range, new));
     }
 }
 
 /// The name in `@step("Name")`.
-pub(super) fn step_name(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<String>> {
+pub(super) fn step_name(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<String>> {
     let first = tag
         .args
         .items
@@ -32,7 +32,7 @@ pub(super) fn step_name(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<S
 }
 
 /// Converts the address in `@source("kafka://topic", …)` to named arguments.
-pub(super) fn connector(cx: &mut Context<'_>, tag: &TagNode) -> Option<Args> {
+pub(super) fn connector(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<TagArgs> {
     let (index, address) = address(&tag.args)?;
     let (args, text) = split_address(&address)?;
     cx.legacy("an address in place of `type=`", address.range, &text);
@@ -40,7 +40,10 @@ pub(super) fn connector(cx: &mut Context<'_>, tag: &TagNode) -> Option<Args> {
 }
 
 /// Converts `@sink("json://x" when "a == b")` to named arguments and the condition.
-pub(super) fn sink(cx: &mut Context<'_>, tag: &TagNode) -> Option<(Args, Option<Sql>)> {
+pub(super) fn sink(
+    cx: &mut LowerContext<'_>,
+    tag: &TagNode,
+) -> Option<(TagArgs, Option<SpannedSql>)> {
     let list = child(&tag.node, SyntaxKind::ArgList)?;
     let nodes: Vec<SyntaxNode> = children(&list, SyntaxKind::Arg).collect();
     let Some((conditional, (address, condition))) = nodes
@@ -81,7 +84,7 @@ fn address_and_condition(arg: &SyntaxNode) -> Option<(SyntaxToken, SyntaxToken)>
 }
 
 /// Reads `sliding:10m` as `sliding=10m`.
-pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Args {
+pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> TagArgs {
     let mut args = tag.args.clone();
     for arg in args.items.iter_mut().filter(|arg| arg.name.is_none()) {
         let Some((name, value)) = arg.value.value.as_str().split_once(':') else {
@@ -99,7 +102,7 @@ pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Args {
 
 /// Reads `herd=` inside `@module`. The fix moves it to a `@herd`; above a step, which has no herd, it removes it.
 pub(super) fn herd_of_module(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     tag: &TagNode,
     is_scenario: bool,
 ) -> Option<Spanned<String>> {
@@ -127,7 +130,7 @@ pub(super) fn herd_of_module(
 }
 
 /// The first unnamed argument, if it is an address.
-fn address(args: &Args) -> Option<(usize, Spanned<String>)> {
+fn address(args: &TagArgs) -> Option<(usize, Spanned<String>)> {
     let (index, arg) = args
         .items
         .iter()
@@ -137,7 +140,7 @@ fn address(args: &Args) -> Option<(usize, Spanned<String>)> {
 }
 
 /// Converts `kafka://topic` to the arguments `type=kafka, topic="topic"`, and returns their text too.
-fn split_address(address: &Spanned<String>) -> Option<(Vec<Arg>, String)> {
+fn split_address(address: &Spanned<String>) -> Option<(Vec<TagArg>, String)> {
     let (scheme, rest) = address.value.split_once("://")?;
     let key = match scheme {
         "kafka" => "topic",
@@ -152,7 +155,7 @@ fn split_address(address: &Spanned<String>) -> Option<(Vec<Arg>, String)> {
     } else {
         rest
     };
-    let named = |name: &str, value: ArgValue| Arg {
+    let named = |name: &str, value: ArgValue| TagArg {
         name: Some(Spanned::new(name.to_owned(), address.range)),
         value: Spanned::new(value, address.range),
     };
@@ -164,7 +167,7 @@ fn split_address(address: &Spanned<String>) -> Option<(Vec<Arg>, String)> {
 }
 
 /// The arguments with `new` in place of the one at `index`.
-fn replaced(args: &Args, index: usize, new: Vec<Arg>) -> Args {
+fn replaced(args: &TagArgs, index: usize, new: Vec<TagArg>) -> TagArgs {
     let mut args = args.clone();
     args.items.splice(index..=index, new);
     args

@@ -17,9 +17,9 @@ mod sql;
 mod step;
 mod types;
 
-use crate::ast::{ContractFile, FeatureFile, Spanned, Spans, StepDef};
-use crate::syntax::{FileKind, Parse, SyntaxKind, parse};
-use context::Context;
+use crate::ast::{ContractFile, FeatureFile, ItemSpans, Spanned, StepDef};
+use crate::syntax::{FileKind, ParsedTree, SyntaxKind, parse};
+use context::LowerContext;
 pub(crate) use context::children;
 use runi_model::contract::Field;
 use runi_model::diagnostic::Diagnostic;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 /// The contents of one file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Model {
+pub struct LoweredFile {
     pub items: Items,
     /// The problems that parsing and lowering found.
     pub diagnostics: Vec<Diagnostic>,
@@ -54,7 +54,7 @@ impl Items {
 
     /// The ranges of the items.
     #[must_use]
-    pub fn spans(&self) -> &Spans {
+    pub fn spans(&self) -> &ItemSpans {
         match self {
             Self::Contracts(file) => &file.spans,
             Self::Feature(file) => &file.spans,
@@ -64,19 +64,19 @@ impl Items {
 
 /// Parses and lowers a text. `path` is relative to the workspace.
 #[must_use]
-pub fn read_model(path: &str, kind: FileKind, text: &str) -> Model {
+pub fn read_model(path: &str, kind: FileKind, text: &str) -> LoweredFile {
     let tree = parse(text, kind);
     match kind {
         FileKind::Contract => {
             let (file, diagnostics) = contracts(path, &tree);
-            Model {
+            LoweredFile {
                 items: Items::Contracts(file),
                 diagnostics,
             }
         }
         FileKind::Feature => {
             let (file, diagnostics) = feature(path, &tree);
-            Model {
+            LoweredFile {
                 items: Items::Feature(Arc::new(file)),
                 diagnostics,
             }
@@ -100,8 +100,8 @@ pub fn parse_type(text: &str) -> Option<DataType> {
 
 /// Lowers a `.dsl` file. `path` is relative to the workspace; the diagnostics include those of the parser.
 #[must_use]
-pub fn feature(path: &str, parse: &Parse) -> (FeatureFile, Vec<Diagnostic>) {
-    let mut cx = Context::new(path, parse);
+pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>) {
+    let mut cx = LowerContext::new(path, parse);
     let mut file = FeatureFile::default();
     for item in parse.syntax().children() {
         match item.kind() {
@@ -190,8 +190,8 @@ fn step_key(step: &StepDef) -> (&str, Option<u32>, Option<&str>) {
 
 /// Lowers a `.contract` file. `path` is relative to the workspace; the diagnostics include those of the parser.
 #[must_use]
-pub fn contracts(path: &str, parse: &Parse) -> (ContractFile, Vec<Diagnostic>) {
-    let mut cx = Context::new(path, parse);
+pub fn contracts(path: &str, parse: &ParsedTree) -> (ContractFile, Vec<Diagnostic>) {
+    let mut cx = LowerContext::new(path, parse);
     let mut file = ContractFile::default();
     for item in children(&parse.syntax(), SyntaxKind::Contract) {
         let Some(Spanned { value: name, range }) = context::name(&item) else {

@@ -1,18 +1,20 @@
 //! Reads scenarios.
 
 use super::args::{self, TagNode};
-use super::context::{Context, child, children, doc, name, title, tokens};
+use super::context::{LowerContext, child, children, doc, name, title, tokens};
 use super::scenario_tags::{self as read, TagsAbove};
 use super::sql::{inside_quotes, titled_sql};
 use super::{action, examples, step};
-use crate::ast::{Action, Check, DoBlock, Narration, NarrationWord, Scenario, Spanned, StepUse};
-use crate::syntax::tags::{TagPlace, belongs_to_a_step, places_of};
+use crate::ast::{
+    DoBlock, Narration, NarrationWord, ScenarioDef, Spanned, StepAction, StepUse, ThenCheck,
+};
+use crate::syntax::tags::{TagPosition, belongs_to_a_step, places_of};
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostics::syntax as codes;
 
 /// The item above a tag. Tags such as `@when` belong to a step above them.
-enum Previous {
+enum PreviousItem {
     Source,
     Step,
     /// It could not be read, which was reported. The tags below may belong to it.
@@ -21,7 +23,7 @@ enum Previous {
 }
 
 /// Reads a scenario; `None` when it has no name.
-pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenario> {
+pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<ScenarioDef> {
     let name = title(item)?;
     let keyword = tokens(item)
         .find(|token| token.kind() == SyntaxKind::ScenarioKw)?
@@ -35,7 +37,7 @@ pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenar
     {
         read::tag_above(cx, &tag, &mut above, true);
     }
-    let mut scenario = Scenario {
+    let mut scenario = ScenarioDef {
         name,
         range: item.text_range(),
         doc: doc(item),
@@ -44,9 +46,9 @@ pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenar
         labels: above.labels,
         accepted: above.accepted,
         examples: examples::examples(cx, item),
-        ..Scenario::default()
+        ..ScenarioDef::default()
     };
-    let mut previous = Previous::Other;
+    let mut previous = PreviousItem::Other;
     for node in item.children() {
         match node.kind() {
             SyntaxKind::Tag if is_above(&node) => {}
@@ -58,7 +60,7 @@ pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenar
             }
             SyntaxKind::Narration => narration(cx, &mut scenario, &node),
             SyntaxKind::Error => {
-                if matches!(previous, Previous::Step)
+                if matches!(previous, PreviousItem::Step)
                     && let Some(step) = scenario
                         .steps
                         .last_mut()
@@ -67,11 +69,11 @@ pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenar
                     // It was meant as the body of the step, so the step is not a use of a reusable one.
                     step.body.actions.push(DoBlock {
                         title: None,
-                        action: Action::Broken,
+                        action: StepAction::Broken,
                         range: node.text_range(),
                     });
                 }
-                previous = Previous::Broken;
+                previous = PreviousItem::Broken;
             }
             _ => {}
         }
@@ -84,28 +86,28 @@ pub(super) fn scenario(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Scenar
 }
 
 fn tag_below(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     tag: &TagNode,
-    scenario: &mut Scenario,
-    previous: &mut Previous,
+    scenario: &mut ScenarioDef,
+    previous: &mut PreviousItem,
 ) {
     let Some(places) = places_of(&tag.name) else {
-        match cx.unknown_tag(tag, &[TagPlace::Scenario, TagPlace::Step]) {
+        match cx.unknown_tag(tag, &[TagPosition::Scenario, TagPosition::Step]) {
             // Reading it as the tag that was meant avoids errors that only follow from the typo.
             Some(near) => tag_below(cx, &tag.renamed(near), scenario, previous),
             None => {
                 scenario.damaged = true;
-                *previous = Previous::Broken;
+                *previous = PreviousItem::Broken;
             }
         }
         return;
     };
-    let is_below_step = matches!(previous, Previous::Step | Previous::Broken);
+    let is_below_step = matches!(previous, PreviousItem::Step | PreviousItem::Broken);
     if belongs_to_a_step(&tag.name, &tag.node, is_below_step) {
         match (previous, scenario.steps.last_mut()) {
-            (Previous::Step, Some(step)) => tag_of_step(cx, tag, step),
-            (Previous::Broken, _) => {}
-            (Previous::Source, _) if tag.name == "release" => {
+            (PreviousItem::Step, Some(step)) => tag_of_step(cx, tag, step),
+            (PreviousItem::Broken, _) => {}
+            (PreviousItem::Source, _) if tag.name == "release" => {
                 let release = step::release(cx, tag);
                 scenario
                     .sources
@@ -117,20 +119,20 @@ fn tag_below(
         }
         return;
     }
-    *previous = Previous::Other;
+    *previous = PreviousItem::Other;
     match tag.name.as_str() {
         "source" => {
             scenario.sources.push(read::source(cx, tag));
-            *previous = Previous::Source;
+            *previous = PreviousItem::Source;
         }
         "step" => match read::step_use(cx, tag) {
             Some(step) => {
                 scenario.steps.push(step);
-                *previous = Previous::Step;
+                *previous = PreviousItem::Step;
             }
             None => {
                 scenario.damaged = true;
-                *previous = Previous::Broken;
+                *previous = PreviousItem::Broken;
             }
         },
         "sink" => scenario
@@ -159,7 +161,7 @@ fn tag_below(
             None => scenario.synthetic = Some(read::synthetic(cx, tag)),
         },
         "golden" => scenario.goldens.extend(read::golden(cx, tag)),
-        _ if places.contains(&TagPlace::Above) => cx.misplaced(
+        _ if places.contains(&TagPosition::Above) => cx.misplaced(
             tag,
             "put it above the `Scenario:` or `Step:` that it describes",
         ),
@@ -169,10 +171,10 @@ fn tag_below(
 
 /// Reads a tag that may appear once into `value`, or reports that it is there already.
 fn once<T>(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     tag: &TagNode,
     value: &mut Option<Spanned<T>>,
-    read: fn(&mut Context<'_>, &TagNode) -> Option<Spanned<T>>,
+    read: fn(&mut LowerContext<'_>, &TagNode) -> Option<Spanned<T>>,
 ) {
     match value {
         Some(first) => cx.duplicate(tag.name_range, &format!("`@{}`", tag.name), first.range),
@@ -180,7 +182,7 @@ fn once<T>(
     }
 }
 
-fn tag_of_step(cx: &mut Context<'_>, tag: &TagNode, step: &mut StepUse) {
+fn tag_of_step(cx: &mut LowerContext<'_>, tag: &TagNode, step: &mut StepUse) {
     if step::body_tag(cx, tag, &mut step.body, &mut step.on_fail) {
         return;
     }
@@ -195,7 +197,7 @@ fn tag_of_step(cx: &mut Context<'_>, tag: &TagNode, step: &mut StepUse) {
     }
 }
 
-fn narration(cx: &mut Context<'_>, scenario: &mut Scenario, node: &SyntaxNode) {
+fn narration(cx: &mut LowerContext<'_>, scenario: &mut ScenarioDef, node: &SyntaxNode) {
     let parts: Vec<SyntaxToken> = tokens(node).collect();
     let Some((first, rest)) = parts.split_first() else {
         return;
@@ -247,7 +249,7 @@ fn concat(parts: &[SyntaxToken]) -> String {
 }
 
 /// Reports backticks that do not enclose a code span, because the line may lose its check.
-fn report_lone_backticks(cx: &mut Context<'_>, parts: &[SyntaxToken]) {
+fn report_lone_backticks(cx: &mut LowerContext<'_>, parts: &[SyntaxToken]) {
     for prose in parts
         .iter()
         .filter(|token| token.kind() == SyntaxKind::Prose)
@@ -263,7 +265,7 @@ fn report_lone_backticks(cx: &mut Context<'_>, parts: &[SyntaxToken]) {
 }
 
 /// Splits the check from a line that ends with a colon and a code span. A full stop or a comment may follow.
-fn split_check(parts: &[SyntaxToken]) -> Option<(&[SyntaxToken], Check)> {
+fn split_check(parts: &[SyntaxToken]) -> Option<(&[SyntaxToken], ThenCheck)> {
     let parts = match parts {
         [parts @ .., tail] if ends_line(tail.text()) => parts,
         _ => parts,
@@ -283,7 +285,7 @@ fn split_check(parts: &[SyntaxToken]) -> Option<(&[SyntaxToken], Check)> {
         .trim_end_matches(':')
         .trim_end()
         .to_owned();
-    (!sql.text.is_empty()).then_some((before, Check { title, sql }))
+    (!sql.text.is_empty()).then_some((before, ThenCheck { title, sql }))
 }
 
 /// Whether the text after a check is only `.`, `;` or a comment.

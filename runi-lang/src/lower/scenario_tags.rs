@@ -1,16 +1,16 @@
 //! Reads the tags of a scenario, and those above it.
 
 use super::args::{TagNode, text};
-use super::context::{Context, child, children, tokens};
+use super::context::{LowerContext, child, children, tokens};
 use super::contract::accept;
 use super::scenario::alias;
 use super::{legacy, sql, step};
 use crate::ast::{
-    Alert, ArgValue, Args, Golden, Module, Quality, Sink, SinkRoute, Source, Spanned, StepUse,
-    Synthetic, Window,
+    AlertTag, ArgValue, GoldenTag, ModuleTag, QualityTag, SinkRoute, SinkTag, SourceTag, Spanned,
+    StepUse, SyntheticTag, TagArgs, WindowTag,
 };
 use crate::syntax::SyntaxKind;
-use crate::syntax::tags::TagPlace;
+use crate::syntax::tags::TagPosition;
 use crate::syntax::text::unquote;
 use crate::workspace::herd::parse_cpu;
 use rowan::{TextRange, TextSize};
@@ -25,7 +25,7 @@ use runi_model::size::parse_bytes;
 /// The contents of the tags above an item.
 #[derive(Default)]
 pub(super) struct TagsAbove {
-    pub(super) module: Module,
+    pub(super) module: ModuleTag,
     pub(super) herd: Option<Spanned<String>>,
     pub(super) labels: Vec<Spanned<String>>,
     pub(super) accepted: Vec<Spanned<Accept>>,
@@ -34,7 +34,7 @@ pub(super) struct TagsAbove {
 
 /// Reads a tag above a scenario, or above a reusable step.
 pub(super) fn tag_above(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     tag: &TagNode,
     above: &mut TagsAbove,
     is_scenario: bool,
@@ -88,7 +88,7 @@ pub(super) fn tag_above(
             .extend(accept(cx, tag).map(|accept| Spanned::new(accept, tag.range()))),
         _ if !tag.args.items.is_empty() => {
             // A label has no arguments, so another tag was meant.
-            if let Some(near) = cx.unknown_tag(tag, &[TagPlace::Above]) {
+            if let Some(near) = cx.unknown_tag(tag, &[TagPosition::Above]) {
                 tag_above(cx, &tag.renamed(near), above, is_scenario);
             }
         }
@@ -101,7 +101,7 @@ pub(super) fn tag_above(
     }
 }
 
-pub(super) fn source(cx: &mut Context<'_>, tag: &TagNode) -> Source {
+pub(super) fn source(cx: &mut LowerContext<'_>, tag: &TagNode) -> SourceTag {
     let args = legacy::connector(cx, tag).unwrap_or_else(|| tag.args.clone());
     cx.check_repeated_args(&args);
     check_unnamed_args(cx, tag, &args);
@@ -112,7 +112,7 @@ pub(super) fn source(cx: &mut Context<'_>, tag: &TagNode) -> Source {
             "filter the rows in a step: `@do keep where …`",
         );
     }
-    Source {
+    SourceTag {
         name: alias(tag),
         args,
         releases: Vec::new(),
@@ -121,7 +121,7 @@ pub(super) fn source(cx: &mut Context<'_>, tag: &TagNode) -> Source {
     }
 }
 
-pub(super) fn sink(cx: &mut Context<'_>, tag: &TagNode, after: usize) -> Sink {
+pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, after: usize) -> SinkTag {
     let (args, condition) = legacy::sink(cx, tag).unwrap_or_else(|| (tag.args.clone(), None));
     cx.check_repeated_args(&args);
     check_unnamed_args(cx, tag, &args);
@@ -163,7 +163,7 @@ pub(super) fn sink(cx: &mut Context<'_>, tag: &TagNode, after: usize) -> Sink {
     if is_quarantine {
         route = SinkRoute::Invalid;
     }
-    Sink {
+    SinkTag {
         args,
         route,
         after,
@@ -173,7 +173,7 @@ pub(super) fn sink(cx: &mut Context<'_>, tag: &TagNode, after: usize) -> Sink {
 }
 
 /// Reports arguments without a name. The connectors check the names later.
-fn check_unnamed_args(cx: &mut Context<'_>, tag: &TagNode, args: &Args) {
+fn check_unnamed_args(cx: &mut LowerContext<'_>, tag: &TagNode, args: &TagArgs) {
     for value in args.positional() {
         let text = value.value.as_str();
         let named = text
@@ -199,7 +199,7 @@ fn check_unnamed_args(cx: &mut Context<'_>, tag: &TagNode, args: &Args) {
 }
 
 /// Reads a `@step(…)`. `None` when it has no name, which is reported.
-pub(super) fn step_use(cx: &mut Context<'_>, tag: &TagNode) -> Option<StepUse> {
+pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepUse> {
     if let Some(route) = child(&tag.node, SyntaxKind::Route) {
         cx.unexpected(
             route.text_range(),
@@ -261,7 +261,7 @@ pub(super) fn step_use(cx: &mut Context<'_>, tag: &TagNode) -> Option<StepUse> {
 
 /// Splits `Name@2`.
 fn split_version(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     full: &Spanned<String>,
 ) -> (Spanned<String>, Option<Spanned<u32>>) {
     let Some((name, version)) = full.value.split_once('@') else {
@@ -277,7 +277,7 @@ fn split_version(
     (Spanned::new(name.to_owned(), full.range), version)
 }
 
-pub(super) fn quality(cx: &mut Context<'_>, tag: &TagNode) -> Quality {
+pub(super) fn quality(cx: &mut LowerContext<'_>, tag: &TagNode) -> QualityTag {
     cx.check_args(tag, 0, &["max_invalid", "min_rows", "of"]);
     let max_invalid = tag
         .args
@@ -294,7 +294,7 @@ pub(super) fn quality(cx: &mut Context<'_>, tag: &TagNode) -> Quality {
             "@quality(max_invalid=1%)",
         );
     }
-    Quality {
+    QualityTag {
         max_invalid,
         min_rows,
         of: tag.text("of"),
@@ -302,20 +302,20 @@ pub(super) fn quality(cx: &mut Context<'_>, tag: &TagNode) -> Quality {
     }
 }
 
-pub(super) fn alert(cx: &mut Context<'_>, tag: &TagNode) -> Option<Alert> {
+pub(super) fn alert(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<AlertTag> {
     const EXAMPLE: &str = "@alert(on=quality, to=\"alerts/finance\")";
     cx.check_args(tag, 0, &["on", "to"]);
     let on = cx.required_named(tag, "on", "`on=`", EXAMPLE)?;
     let event = cx.one_of(&on, "event", &AlertEvent::ALL, AlertEvent::as_str)?;
     let to = cx.required_named(tag, "to", "`to=`", EXAMPLE)?;
-    Some(Alert {
+    Some(AlertTag {
         on: Spanned::new(event, on.range),
         to: text(&to),
         range: tag.range(),
     })
 }
 
-pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Option<Window> {
+pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowTag> {
     let tag = &TagNode {
         args: legacy::window(cx, tag),
         ..tag.clone()
@@ -335,7 +335,7 @@ pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Option<Window> {
             "lateness",
         ],
     );
-    let duration = |cx: &mut Context<'_>, name: &str| -> Option<Duration> {
+    let duration = |cx: &mut LowerContext<'_>, name: &str| -> Option<Duration> {
         tag.args
             .named(name)
             .and_then(|value| cx.parsed(value, "duration"))
@@ -399,7 +399,7 @@ pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Option<Window> {
             "write `late=update`, or use a longer `watermark=` instead",
         );
     }
-    Some(Window {
+    Some(WindowTag {
         length: tumbling.or(sliding),
         every,
         session,
@@ -413,13 +413,13 @@ pub(super) fn window(cx: &mut Context<'_>, tag: &TagNode) -> Option<Window> {
     })
 }
 
-pub(super) fn interval(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<IntervalUnit>> {
+pub(super) fn interval(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<IntervalUnit>> {
     let value = cx.single(tag, "an interval", "@interval(day)")?;
     cx.one_of(&value, "interval", &IntervalUnit::ALL, IntervalUnit::as_str)
         .map(|unit| Spanned::new(unit, tag.range()))
 }
 
-pub(super) fn retry(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Retry>> {
+pub(super) fn retry(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Retry>> {
     cx.check_args(tag, 0, &["times", "backoff"]);
     let times = cx.required_named(tag, "times", "`times=`", "@retry(times=3, backoff=30s)")?;
     let times: Spanned<u32> = cx.number(&times, "number of attempts")?;
@@ -436,13 +436,13 @@ pub(super) fn retry(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Retry
     ))
 }
 
-pub(super) fn timeout(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Duration>> {
+pub(super) fn timeout(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Duration>> {
     let value = cx.single(tag, "the maximum duration of a run", "@timeout(1h)")?;
     cx.parsed(&value, "duration")
         .map(|duration| Spanned::new(duration.value, tag.range()))
 }
 
-pub(super) fn resources(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Resources>> {
+pub(super) fn resources(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Resources>> {
     const NAMES: [&str; 4] = ["cpu", "memory", "priority", "executors"];
     cx.check_args(tag, 0, &NAMES);
     if NAMES.iter().all(|name| tag.args.named(name).is_none()) {
@@ -517,7 +517,7 @@ fn columns(value: &Spanned<ArgValue>) -> Vec<Spanned<String>> {
         .collect()
 }
 
-pub(super) fn synthetic(cx: &mut Context<'_>, tag: &TagNode) -> Synthetic {
+pub(super) fn synthetic(cx: &mut LowerContext<'_>, tag: &TagNode) -> SyntheticTag {
     cx.check_args(tag, 0, &["rows", "seed"]);
     let rows = tag.args.named("rows").and_then(|value| {
         let rows = value
@@ -539,14 +539,14 @@ pub(super) fn synthetic(cx: &mut Context<'_>, tag: &TagNode) -> Synthetic {
         .args
         .named("seed")
         .and_then(|value| cx.number::<u64>(value, "seed"));
-    Synthetic {
+    SyntheticTag {
         rows: rows.unwrap_or(SyntheticNode::DEFAULT_ROWS),
         seed: seed.map_or(0, |seed| seed.value),
         range: tag.range(),
     }
 }
 
-pub(super) fn golden(cx: &mut Context<'_>, tag: &TagNode) -> Option<Golden> {
+pub(super) fn golden(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<GoldenTag> {
     cx.check_repeated_args(&tag.args);
     for value in tag.args.positional() {
         cx.report(codes::unknown_argument(
@@ -563,7 +563,7 @@ pub(super) fn golden(cx: &mut Context<'_>, tag: &TagNode) -> Option<Golden> {
         "`output=`",
         "@golden(input=\"golden/in.csv\", output=\"golden/out.json\")",
     )?;
-    Some(Golden {
+    Some(GoldenTag {
         input: tag.text("input"),
         output: text(&output),
         args: tag.args.clone(),

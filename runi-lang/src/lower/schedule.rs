@@ -1,7 +1,7 @@
 //! Reads `@schedule`.
 
 use super::args::{TagNode, text};
-use super::context::Context;
+use super::context::LowerContext;
 use crate::ast::Spanned;
 use chrono_tz::{TZ_VARIANTS, Tz};
 use runi_model::diagnostics::cluster as codes;
@@ -11,7 +11,7 @@ use runi_model::schedule::{Overlap, Schedule, Times, Trigger};
 /// The start of 2026. A pattern has no year, so any day would do; the clock must not decide whether a file compiles.
 const ANY_DAY: i64 = 1_767_225_600;
 
-pub(super) fn schedule(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Schedule>> {
+pub(super) fn schedule(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Schedule>> {
     cx.check_args(tag, 1, &["zone", "after", "catch_up", "overlap", "late"]);
     let trigger = match (tag.args.positional().next(), tag.args.named("after")) {
         (Some(pattern), None) => cron(cx, text(pattern), tag.text("zone")),
@@ -62,7 +62,7 @@ pub(super) fn schedule(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Sc
 }
 
 fn cron(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     pattern: Spanned<String>,
     zone: Option<Spanned<String>>,
 ) -> Option<Trigger> {

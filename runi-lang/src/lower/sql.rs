@@ -1,7 +1,7 @@
 //! Extracts SQL from the tree.
 
 use super::args::TagNode;
-use crate::ast::{Sql, TitledSql};
+use crate::ast::{SpannedSql, TitledSql};
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
 
@@ -36,22 +36,22 @@ impl BodyText {
         }
     }
 
-    pub(super) fn whole(&self) -> Sql {
-        Sql {
+    pub(super) fn whole(&self) -> SpannedSql {
+        SpannedSql {
             text: self.text.clone(),
             range: self.range,
         }
     }
 
     /// The SQL of some consecutive tokens. `None` when there are none.
-    pub(super) fn part(&self, tokens: &[SyntaxToken]) -> Option<Sql> {
+    pub(super) fn part(&self, tokens: &[SyntaxToken]) -> Option<SpannedSql> {
         let range = token_range(tokens)?;
         let local = range - self.range.start();
         let text = self
             .text
             .get(usize::from(local.start())..usize::from(local.end()))
             .unwrap_or_default();
-        Some(Sql {
+        Some(SpannedSql {
             text: text.to_owned(),
             range,
         })
@@ -68,9 +68,9 @@ pub(super) fn token_range(tokens: &[SyntaxToken]) -> Option<TextRange> {
     )
 }
 
-pub(super) fn sql(body: &SyntaxNode) -> Sql {
+pub(super) fn sql(body: &SyntaxNode) -> SpannedSql {
     let BodyText { text, range, .. } = BodyText::new(body);
-    Sql { text, range }
+    SpannedSql { text, range }
 }
 
 /// The SQL of a body on one line, without comments. Contracts use it, because their meaning does not depend on layout.
@@ -96,7 +96,7 @@ pub(super) fn one_line(body: &SyntaxNode) -> String {
 }
 
 /// The trimmed text between the quotes or backticks of a token.
-pub(super) fn inside_quotes(token: &SyntaxToken) -> Sql {
+pub(super) fn inside_quotes(token: &SyntaxToken) -> SpannedSql {
     let text = token.text();
     let inner = text
         .get(1..text.len().saturating_sub(1))
@@ -104,7 +104,7 @@ pub(super) fn inside_quotes(token: &SyntaxToken) -> Sql {
     let trimmed = inner.trim();
     let blanks = TextSize::of(inner) - TextSize::of(inner.trim_start());
     let start = token.text_range().start() + TextSize::new(1) + blanks;
-    Sql {
+    SpannedSql {
         text: trimmed.to_owned(),
         range: TextRange::at(start, TextSize::of(trimmed)),
     }

@@ -1,14 +1,14 @@
 //! Reads reusable steps, and the tags below all steps.
 
 use super::args::{TagNode, text};
-use super::context::{Context, Seen, child, children, doc, name, tags, tokens};
+use super::context::{LowerContext, SeenNames, child, children, doc, name, tags, tokens};
 use super::contract::until;
 use super::scenario_tags::{TagsAbove, tag_above};
 use super::sql::titled_sql;
-use super::types::TypePlace;
+use super::types::TypePosition;
 use super::{action, examples};
-use crate::ast::{Param, Spanned, StepBody, StepDef};
-use crate::syntax::tags::{TagPlace, places_of};
+use crate::ast::{Spanned, StepBody, StepDef, StepParam};
+use crate::syntax::tags::{TagPosition, places_of};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::TextRange;
@@ -18,7 +18,7 @@ use runi_model::types::DataType;
 
 /// Adds `@when`, `@then`, `@do` or `@on_fail` to a body. Returns false for any other tag.
 pub(super) fn body_tag(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     tag: &TagNode,
     body: &mut StepBody,
     on_fail: &mut Option<Spanned<OnFail>>,
@@ -52,7 +52,7 @@ pub(super) fn body_tag(
 }
 
 /// Reads a `Step:`. `None` when it has no name.
-pub(super) fn definition(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<StepDef> {
+pub(super) fn definition(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<StepDef> {
     let name = name(item)?;
     let keyword = tokens(item)
         .find(|token| token.kind() == SyntaxKind::StepKw)?
@@ -71,7 +71,7 @@ pub(super) fn definition(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Step
                     "remove it; a `Step:` has only `@when`, `@then`, `@do` and `@on_fail`",
                 );
             } else {
-                cx.unknown_tag(&tag, &[TagPlace::Step]);
+                cx.unknown_tag(&tag, &[TagPosition::Step]);
             }
         }
     }
@@ -92,7 +92,7 @@ pub(super) fn definition(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Step
     })
 }
 
-fn version(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Spanned<u32>> {
+fn version(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<Spanned<u32>> {
     let suffix = child(item, SyntaxKind::VersionSuffix)?;
     let number = tokens(&suffix).find(|token| token.kind() == SyntaxKind::Number)?;
     version_number(cx, number.text(), number.text_range())
@@ -100,7 +100,7 @@ fn version(cx: &mut Context<'_>, item: &SyntaxNode) -> Option<Spanned<u32>> {
 
 /// The `2` of `X@2`.
 pub(super) fn version_number(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     text: &str,
     range: TextRange,
 ) -> Option<Spanned<u32>> {
@@ -117,9 +117,9 @@ pub(super) fn version_number(
         .ok()
 }
 
-fn params(cx: &mut Context<'_>, item: &SyntaxNode) -> Vec<Param> {
+fn params(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Vec<StepParam> {
     let mut params = Vec::new();
-    let mut seen = Seen::default();
+    let mut seen = SeenNames::default();
     for node in children(item, SyntaxKind::ParamList)
         .flat_map(|list| children(&list, SyntaxKind::ParamDecl))
     {
@@ -137,23 +137,23 @@ fn params(cx: &mut Context<'_>, item: &SyntaxNode) -> Vec<Param> {
                 let text = default.text().to_string();
                 Spanned::new(unquote(text.trim()), default.text_range())
             });
-        params.push(Param { name, ty, default });
+        params.push(StepParam { name, ty, default });
     }
     params
 }
 
 /// The columns after `needs` or `gives`.
 fn columns(
-    cx: &mut Context<'_>,
+    cx: &mut LowerContext<'_>,
     item: &SyntaxNode,
     kind: SyntaxKind,
 ) -> Vec<(Spanned<String>, Spanned<DataType>)> {
     let mut columns = Vec::new();
-    let mut seen = Seen::default();
+    let mut seen = SeenNames::default();
     for node in children(item, kind).flat_map(|list| children(&list, SyntaxKind::ColumnDecl)) {
         let Some(name) = name(&node) else { continue };
         if cx.declare_in(&mut seen, &name.value, name.range, "the column") {
-            let ty = cx.type_below(&node, TypePlace::Signature);
+            let ty = cx.type_below(&node, TypePosition::Signature);
             columns.push((name, ty));
         }
     }
@@ -161,13 +161,13 @@ fn columns(
 }
 
 /// The name in `@contract(Name)`.
-pub(super) fn contract_name(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<String>> {
+pub(super) fn contract_name(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<String>> {
     cx.single(tag, "a contract", "@contract(Name)")
         .map(|value| text(&value))
 }
 
 /// `@release` below a step of a scenario.
-pub(super) fn release(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Release>> {
+pub(super) fn release(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<Release>> {
     const EXAMPLE: &str = "@release(field, because=\"why\", by=\"@who\", until=2027-01-31)";
     cx.check_args(tag, 1, &["because", "by", "until"]);
     let field = cx.required(tag, "the sensitive field", EXAMPLE)?;
@@ -183,7 +183,7 @@ pub(super) fn release(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<Rel
 }
 
 /// `@min_group` below a step of a scenario.
-pub(super) fn min_group(cx: &mut Context<'_>, tag: &TagNode) -> Option<Spanned<MinGroup>> {
+pub(super) fn min_group(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spanned<MinGroup>> {
     const EXAMPLE: &str = "@min_group(10, of=person_id)";
     cx.check_args(tag, 1, &["of"]);
     let size = cx.required(tag, "the smallest number of members", EXAMPLE)?;

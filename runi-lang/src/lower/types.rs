@@ -1,8 +1,8 @@
 //! Reads types.
 
 use super::args::arguments;
-use super::context::{Context, Seen, child, children, tokens, unquoted};
-use crate::ast::{ArgValue, Args, ParamType, Spanned};
+use super::context::{LowerContext, SeenNames, child, children, tokens, unquoted};
+use crate::ast::{ArgValue, ParamType, Spanned, TagArgs};
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::TextRange;
 use runi_model::diagnostics::syntax as codes;
@@ -53,16 +53,20 @@ const SIMILAR: &[(&str, &str)] = &[
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum TypePlace {
+pub(super) enum TypePosition {
     /// In a contract, where `decimal` needs its parameters.
     Contract,
     /// In a signature, where a bare `decimal` is `decimal(38, 10)`.
     Signature,
 }
 
-impl Context<'_> {
+impl LowerContext<'_> {
     /// `Unknown` when the type is missing, which the parser has reported.
-    pub(super) fn type_below(&mut self, node: &SyntaxNode, place: TypePlace) -> Spanned<DataType> {
+    pub(super) fn type_below(
+        &mut self,
+        node: &SyntaxNode,
+        place: TypePosition,
+    ) -> Spanned<DataType> {
         match child(node, SyntaxKind::Type) {
             Some(ty) => Spanned::new(self.data_type(&ty, place), ty.text_range()),
             None => Spanned::new(DataType::Unknown, TextRange::empty(node.text_range().end())),
@@ -80,7 +84,7 @@ impl Context<'_> {
         let inner = child(&ty, SyntaxKind::Type);
         let param = match (type_name(&ty).as_str(), inner) {
             ("column", Some(inner)) => {
-                ParamType::Column(self.data_type(&inner, TypePlace::Signature))
+                ParamType::Column(self.data_type(&inner, TypePosition::Signature))
             }
             ("column", None) => ParamType::Column(self.bad_type(
                 range,
@@ -93,7 +97,7 @@ impl Context<'_> {
                 "`table` needs a parameter",
                 "write `table<Contract>`",
             )),
-            _ => ParamType::Value(self.data_type(&ty, TypePlace::Signature)),
+            _ => ParamType::Value(self.data_type(&ty, TypePosition::Signature)),
         };
         Spanned::new(param, range)
     }
@@ -106,7 +110,7 @@ impl Context<'_> {
         DataType::Unknown
     }
 
-    fn data_type(&mut self, node: &SyntaxNode, place: TypePlace) -> DataType {
+    fn data_type(&mut self, node: &SyntaxNode, place: TypePosition) -> DataType {
         if child(node, SyntaxKind::Error).is_some() {
             return DataType::Unknown;
         }
@@ -167,7 +171,7 @@ impl Context<'_> {
         }
     }
 
-    fn unknown_type(&mut self, node: &SyntaxNode, name: &str, args: Option<&Args>) -> DataType {
+    fn unknown_type(&mut self, node: &SyntaxNode, name: &str, args: Option<&TagArgs>) -> DataType {
         let lower = name.to_lowercase();
         let find = |names: &[(&str, &'static str)]| {
             names
@@ -195,15 +199,20 @@ impl Context<'_> {
         DataType::Unknown
     }
 
-    fn decimal(&mut self, args: Option<Args>, range: TextRange, place: TypePlace) -> DataType {
+    fn decimal(
+        &mut self,
+        args: Option<TagArgs>,
+        range: TextRange,
+        place: TypePosition,
+    ) -> DataType {
         const WANTED: &str = "write `decimal(precision, scale)`, such as `decimal(18, 2)`";
         let Some(args) = args else {
             return match place {
-                TypePlace::Signature => DataType::Decimal {
+                TypePosition::Signature => DataType::Decimal {
                     precision: 38,
                     scale: 10,
                 },
-                TypePlace::Contract => {
+                TypePosition::Contract => {
                     self.bad_type(range, "`decimal` needs a precision and a scale", WANTED)
                 }
             };
@@ -233,7 +242,7 @@ impl Context<'_> {
         }
     }
 
-    fn timestamp(&mut self, args: Args, range: TextRange) -> DataType {
+    fn timestamp(&mut self, args: TagArgs, range: TextRange) -> DataType {
         let mut unit = None;
         let mut zone = None;
         for arg in &args.items {
@@ -281,7 +290,7 @@ impl Context<'_> {
         }
     }
 
-    fn enumeration(&mut self, args: Args, range: TextRange) -> DataType {
+    fn enumeration(&mut self, args: TagArgs, range: TextRange) -> DataType {
         if self.is_damaged(range) {
             return DataType::Unknown;
         }
@@ -293,7 +302,7 @@ impl Context<'_> {
             );
         }
         let mut values = Vec::new();
-        let mut seen = Seen::default();
+        let mut seen = SeenNames::default();
         for arg in &args.items {
             let (text, range) = (arg.value.value.as_str(), arg.value.range);
             if !self.declare_in(&mut seen, text, range, "the value") {
@@ -313,10 +322,10 @@ impl Context<'_> {
         DataType::Enum(values)
     }
 
-    fn structure(&mut self, node: &SyntaxNode, range: TextRange, place: TypePlace) -> DataType {
+    fn structure(&mut self, node: &SyntaxNode, range: TextRange, place: TypePosition) -> DataType {
         const WANTED: &str = "write `struct<name: type, …>`";
         let mut parts: Vec<(String, DataType)> = Vec::new();
-        let mut seen = Seen::default();
+        let mut seen = SeenNames::default();
         let mut name = None;
         for part in node.children() {
             match part.kind() {
@@ -344,7 +353,7 @@ impl Context<'_> {
 }
 
 /// The `@length` tag for the number in `varchar(20)`.
-fn length_tag(node: &SyntaxNode, ty: &str, args: &Args) -> Option<String> {
+fn length_tag(node: &SyntaxNode, ty: &str, args: &TagArgs) -> Option<String> {
     let is_field = node
         .parent()
         .is_some_and(|parent| parent.kind() == SyntaxKind::Field);

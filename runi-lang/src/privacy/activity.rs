@@ -2,7 +2,7 @@
 
 use super::flow::{Exposure, FieldOutput, FieldReport};
 use crate::check::labels_of;
-use crate::workspace::{Herd, Processing, Workspace};
+use crate::workspace::{Herd, ProcessingDetails, Workspace};
 use runi_model::contract::{Contract, Mask};
 use runi_model::ir::Pipeline;
 use serde::Serialize;
@@ -17,7 +17,7 @@ pub struct Activity {
     pub description: String,
     /// What only people know.
     #[serde(flatten)]
-    pub processing: Processing,
+    pub processing: ProcessingDetails,
     /// The parts of `processing` that nobody has filled in.
     pub missing: Vec<&'static str>,
     /// The file of the herd, or `Runi.toml`.
@@ -26,14 +26,14 @@ pub struct Activity {
     /// The categories of sensitive data. Empty if no field is labeled.
     pub categories: BTreeSet<String>,
     /// The roles that may read sensitive fields.
-    pub readers: BTreeSet<Reader>,
+    pub readers: BTreeSet<ReaderRole>,
     pub retention: Vec<Retention>,
     /// The masks that protect the outputs.
     pub masks: BTreeSet<&'static str>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Reader {
+pub struct ReaderRole {
     pub role: String,
     pub members: Vec<String>,
 }
@@ -115,7 +115,7 @@ impl Activity {
 fn readers<'o>(
     workspace: &Workspace,
     outputs: impl Iterator<Item = &'o FieldOutput>,
-) -> BTreeSet<Reader> {
+) -> BTreeSet<ReaderRole> {
     let roles = outputs.filter_map(|output| match &output.exposure {
         Exposure::Readable { roles, .. } => Some(roles),
         _ => None,
@@ -130,7 +130,7 @@ fn readers<'o>(
     };
     roles
         .flatten()
-        .map(|role| Reader {
+        .map(|role| ReaderRole {
             role: role.clone(),
             members: members(role),
         })

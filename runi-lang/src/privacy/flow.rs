@@ -73,7 +73,8 @@ impl Exposure {
 /// All sensitive fields that scenarios read from outside of the workspace, and then those that only outputs have.
 pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<FieldReport> {
     let written: Vec<String> = pipelines.iter().flat_map(Pipeline::outputs).collect();
-    let mut origins: BTreeMap<(String, String), (FieldReport, Vec<Step>)> = BTreeMap::new();
+    let mut origins: BTreeMap<(String, String), (FieldReport, Vec<FieldFlowStep>)> =
+        BTreeMap::new();
     for (at, pipeline) in pipelines.iter().enumerate() {
         for (view, path, contract) in sources(pipeline) {
             if written.iter().any(|written| reads(path, written)) {
@@ -83,7 +84,7 @@ pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<Field
                 let Some(report) = field_report(contract, field) else {
                     continue;
                 };
-                let step = Step {
+                let step = FieldFlowStep {
                     pipeline: at,
                     view: view.to_owned(),
                     column: field.name.clone(),
@@ -195,7 +196,7 @@ fn reads(source: &str, written: &str) -> bool {
 
 /// A column of a source that has the field.
 #[derive(Clone)]
-struct Step {
+struct FieldFlowStep {
     pipeline: usize,
     view: String,
     column: String,
@@ -207,7 +208,7 @@ struct Step {
 fn follow(
     workspace: &Workspace,
     pipelines: &[Pipeline],
-    mut steps: Vec<Step>,
+    mut steps: Vec<FieldFlowStep>,
     report: &mut FieldReport,
 ) {
     let mut seen = BTreeSet::new();
@@ -287,7 +288,7 @@ fn follow(
                                 .partition_files(&sink.partition)
                                 .is_some_and(|files| reads(path, &files))
                     });
-                    steps.extend(views.map(|(view, ..)| Step {
+                    steps.extend(views.map(|(view, ..)| FieldFlowStep {
                         pipeline: at,
                         view: view.to_owned(),
                         column: column.column.clone(),

@@ -6,7 +6,7 @@
 mod activity;
 mod flow;
 
-pub use activity::{Activity, Reader, Retention};
+pub use activity::{Activity, ReaderRole, Retention};
 pub use flow::{Exposure, FieldOutput, FieldReport};
 
 use crate::workspace::{Report, Workspace};
@@ -25,11 +25,11 @@ pub struct PrivacyReport {
     /// The sensitive fields that scenarios read or write.
     pub fields: Vec<FieldReport>,
     /// What readers of outputs can work out from the choice of rows.
-    pub inferences: Vec<Inference>,
+    pub inferences: Vec<InferenceRisk>,
 }
 
 #[derive(Debug, Serialize)]
-pub struct Inference {
+pub struct InferenceRisk {
     /// The file of the scenario.
     pub path: String,
     pub message: String,
@@ -45,7 +45,7 @@ impl PrivacyReport {
             .diagnostics
             .iter()
             .filter(|found| found.code == ROWS_CHOSEN_BY_SENSITIVE.id);
-        let inference = |found: &runi_model::diagnostic::Diagnostic| Inference {
+        let inference = |found: &runi_model::diagnostic::Diagnostic| InferenceRisk {
             path: found.place.path.clone(),
             message: found.message.clone(),
             note: found.notes.first().cloned().unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! Decodes source files.
 
-use super::problem::Problem;
+use super::problem::SyntaxProblem;
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::syntax as codes;
@@ -12,8 +12,8 @@ pub const MAX_BYTES: usize = 8 * 1024 * 1024;
 /// Decodes a file as UTF-8. A file that is UTF-16, contains zero bytes or is too large gives an empty text. Single invalid bytes become
 /// `�`, so that the rest is still checked.
 #[must_use]
-pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<Problem>) {
-    let refuse = |diagnostic| (Cow::Borrowed(""), Some(Problem::new(diagnostic)));
+pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<SyntaxProblem>) {
+    let refuse = |diagnostic| (Cow::Borrowed(""), Some(SyntaxProblem::new(diagnostic)));
     if bytes.len() > MAX_BYTES {
         return refuse(codes::file_too_large(Place::file(""), bytes.len()));
     }
@@ -32,7 +32,7 @@ pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<Problem>) {
             // Everything before the invalid byte is valid, so the offset is the same in the repaired text.
             let at = u32::try_from(error.valid_up_to()).unwrap_or(u32::MAX);
             let range = TextRange::at(TextSize::new(at), TextSize::of('\u{fffd}'));
-            let problem = Problem::new(codes::not_utf8(Place::range("", range), at));
+            let problem = SyntaxProblem::new(codes::not_utf8(Place::range("", range), at));
             (String::from_utf8_lossy(bytes), Some(problem))
         }
     }

@@ -32,7 +32,7 @@ pub mod write;
 pub use decode::{MAX_BYTES, decode};
 pub use kind::{SyntaxKind, SyntaxNode, SyntaxToken};
 pub use parser::{MAX_PROBLEMS, parse};
-pub use problem::Problem;
+pub use problem::SyntaxProblem;
 pub use rowan::GreenNode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -56,14 +56,14 @@ impl FileKind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Parse {
+pub struct ParsedTree {
     /// The tree; shared and immutable.
     pub green: GreenNode,
     /// In source order: at most [`MAX_PROBLEMS`], then one that counts the rest.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<SyntaxProblem>,
 }
 
-impl Parse {
+impl ParsedTree {
     /// The tree with parents and offsets.
     #[must_use]
     pub fn syntax(&self) -> SyntaxNode {

@@ -2,11 +2,11 @@
 
 use runi_model::diagnostic::{Diagnostic, TextRange};
 
-/// A diagnostic without a path; [`Problem::into_diagnostic`] adds it.
+/// A diagnostic without a path; [`SyntaxProblem::into_diagnostic`] adds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem(Diagnostic);
+pub struct SyntaxProblem(Diagnostic);
 
-impl Problem {
+impl SyntaxProblem {
     pub(crate) fn new(diagnostic: Diagnostic) -> Self {
         Self(diagnostic)
     }

@@ -3,7 +3,7 @@
 //! Each returns a message, so that the caller decides how to fail.
 
 use super::{FileKind, MAX_PROBLEMS, decode, fmt, parse};
-use crate::ast::Spans;
+use crate::ast::ItemSpans;
 use crate::lower::{Items, read_model};
 use rowan::TextRange;
 
@@ -103,8 +103,8 @@ fn meaning(text: &str, kind: FileKind) -> String {
         .collect();
     codes.sort_unstable();
     match &mut model.items {
-        Items::Contracts(file) => file.spans = Spans::default(),
-        Items::Feature(file) => std::sync::Arc::make_mut(file).spans = Spans::default(),
+        Items::Contracts(file) => file.spans = ItemSpans::default(),
+        Items::Feature(file) => std::sync::Arc::make_mut(file).spans = ItemSpans::default(),
     }
     without_layout(&format!("{:?} {codes:?}", model.items))
 }

@@ -17,7 +17,7 @@ pub(crate) enum TagForm {
 
 /// Where a tag may appear.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TagPlace {
+pub(crate) enum TagPosition {
     /// Above a scenario or a reusable step.
     Above,
     Scenario,
@@ -36,86 +36,87 @@ pub(crate) fn belongs_to_a_step(name: &str, tag: &super::SyntaxNode, is_below_st
         tag.prev_sibling()
             .is_some_and(|above| above.kind() == super::SyntaxKind::Narration)
     };
-    fits(TagPlace::Step) && (!fits(TagPlace::Scenario) || is_below_step && !follows_a_sentence())
+    fits(TagPosition::Step)
+        && (!fits(TagPosition::Scenario) || is_below_step && !follows_a_sentence())
 }
 
 /// Each tag with its places and its form.
-const TAGS: &[(&str, &[TagPlace], TagForm)] = &[
-    ("module", &[TagPlace::Above], TagForm::Args),
-    ("herd", &[TagPlace::Above], TagForm::Args),
-    ("source", &[TagPlace::Scenario], TagForm::Named),
-    ("step", &[TagPlace::Scenario], TagForm::Named),
-    ("sink", &[TagPlace::Scenario], TagForm::Routed),
-    ("quality", &[TagPlace::Scenario], TagForm::Args),
-    ("assert", &[TagPlace::Scenario], TagForm::Body),
-    ("alert", &[TagPlace::Scenario], TagForm::Args),
-    ("interval", &[TagPlace::Scenario], TagForm::Args),
-    ("schedule", &[TagPlace::Scenario], TagForm::Args),
-    ("retry", &[TagPlace::Scenario], TagForm::Args),
-    ("timeout", &[TagPlace::Scenario], TagForm::Args),
+const TAGS: &[(&str, &[TagPosition], TagForm)] = &[
+    ("module", &[TagPosition::Above], TagForm::Args),
+    ("herd", &[TagPosition::Above], TagForm::Args),
+    ("source", &[TagPosition::Scenario], TagForm::Named),
+    ("step", &[TagPosition::Scenario], TagForm::Named),
+    ("sink", &[TagPosition::Scenario], TagForm::Routed),
+    ("quality", &[TagPosition::Scenario], TagForm::Args),
+    ("assert", &[TagPosition::Scenario], TagForm::Body),
+    ("alert", &[TagPosition::Scenario], TagForm::Args),
+    ("interval", &[TagPosition::Scenario], TagForm::Args),
+    ("schedule", &[TagPosition::Scenario], TagForm::Args),
+    ("retry", &[TagPosition::Scenario], TagForm::Args),
+    ("timeout", &[TagPosition::Scenario], TagForm::Args),
     (
         "resources",
-        &[TagPlace::Scenario, TagPlace::Step],
+        &[TagPosition::Scenario, TagPosition::Step],
         TagForm::Args,
     ),
-    ("window", &[TagPlace::Scenario], TagForm::Args),
-    ("synthetic", &[TagPlace::Scenario], TagForm::Args),
-    ("golden", &[TagPlace::Scenario], TagForm::Args),
-    ("when", &[TagPlace::Step], TagForm::Body),
-    ("then", &[TagPlace::Step], TagForm::Body),
-    ("do", &[TagPlace::Step], TagForm::Body),
+    ("window", &[TagPosition::Scenario], TagForm::Args),
+    ("synthetic", &[TagPosition::Scenario], TagForm::Args),
+    ("golden", &[TagPosition::Scenario], TagForm::Args),
+    ("when", &[TagPosition::Step], TagForm::Body),
+    ("then", &[TagPosition::Step], TagForm::Body),
+    ("do", &[TagPosition::Step], TagForm::Body),
     (
         "on_fail",
-        &[TagPlace::Step, TagPlace::Contract],
+        &[TagPosition::Step, TagPosition::Contract],
         TagForm::Args,
     ),
-    ("contract", &[TagPlace::Step], TagForm::Args),
-    ("release", &[TagPlace::Step], TagForm::Args),
-    ("min_group", &[TagPlace::Step], TagForm::Args),
-    ("version", &[TagPlace::Contract], TagForm::Args),
-    ("owner", &[TagPlace::Contract], TagForm::Args),
+    ("contract", &[TagPosition::Step], TagForm::Args),
+    ("release", &[TagPosition::Step], TagForm::Args),
+    ("min_group", &[TagPosition::Step], TagForm::Args),
+    ("version", &[TagPosition::Contract], TagForm::Args),
+    ("owner", &[TagPosition::Contract], TagForm::Args),
     (
         "classification",
-        &[TagPlace::Contract, TagPlace::Field],
+        &[TagPosition::Contract, TagPosition::Field],
         TagForm::Args,
     ),
-    ("compliance", &[TagPlace::Contract], TagForm::Args),
-    ("compatibility", &[TagPlace::Contract], TagForm::Args),
-    ("key", &[TagPlace::Contract], TagForm::Args),
+    ("compliance", &[TagPosition::Contract], TagForm::Args),
+    ("compatibility", &[TagPosition::Contract], TagForm::Args),
+    ("key", &[TagPosition::Contract], TagForm::Args),
     (
         "unique",
-        &[TagPlace::Contract, TagPlace::Field],
+        &[TagPosition::Contract, TagPosition::Field],
         TagForm::Args,
     ),
-    ("rule", &[TagPlace::Contract], TagForm::Body),
-    ("references", &[TagPlace::Contract], TagForm::Args),
-    ("freshness", &[TagPlace::Contract], TagForm::Args),
-    ("retention", &[TagPlace::Contract], TagForm::Args),
-    ("renamed_from", &[TagPlace::Contract], TagForm::Args),
-    ("reserved", &[TagPlace::Contract], TagForm::Args),
+    ("rule", &[TagPosition::Contract], TagForm::Body),
+    ("references", &[TagPosition::Contract], TagForm::Args),
+    ("freshness", &[TagPosition::Contract], TagForm::Args),
+    ("retention", &[TagPosition::Contract], TagForm::Args),
+    ("renamed_from", &[TagPosition::Contract], TagForm::Args),
+    ("reserved", &[TagPosition::Contract], TagForm::Args),
     (
         "accept",
-        &[TagPlace::Contract, TagPlace::Above],
+        &[TagPosition::Contract, TagPosition::Above],
         TagForm::Args,
     ),
-    ("drift", &[TagPlace::Contract], TagForm::Args),
-    ("required", &[TagPlace::Field], TagForm::Args),
-    ("range", &[TagPlace::Field], TagForm::Args),
-    ("length", &[TagPlace::Field], TagForm::Args),
-    ("matches", &[TagPlace::Field], TagForm::Args),
-    ("format", &[TagPlace::Field], TagForm::Args),
-    ("pii", &[TagPlace::Field], TagForm::Args),
-    ("mask", &[TagPlace::Field], TagForm::Args),
-    ("access", &[TagPlace::Field], TagForm::Args),
-    ("unit", &[TagPlace::Field], TagForm::Args),
-    ("default", &[TagPlace::Field], TagForm::Args),
+    ("drift", &[TagPosition::Contract], TagForm::Args),
+    ("required", &[TagPosition::Field], TagForm::Args),
+    ("range", &[TagPosition::Field], TagForm::Args),
+    ("length", &[TagPosition::Field], TagForm::Args),
+    ("matches", &[TagPosition::Field], TagForm::Args),
+    ("format", &[TagPosition::Field], TagForm::Args),
+    ("pii", &[TagPosition::Field], TagForm::Args),
+    ("mask", &[TagPosition::Field], TagForm::Args),
+    ("access", &[TagPosition::Field], TagForm::Args),
+    ("unit", &[TagPosition::Field], TagForm::Args),
+    ("default", &[TagPosition::Field], TagForm::Args),
     (
         "deprecated",
-        &[TagPlace::Contract, TagPlace::Field],
+        &[TagPosition::Contract, TagPosition::Field],
         TagForm::Args,
     ),
-    ("enum_policy", &[TagPlace::Field], TagForm::Args),
-    ("type", &[TagPlace::Field], TagForm::Args),
+    ("enum_policy", &[TagPosition::Field], TagForm::Args),
+    ("type", &[TagPosition::Field], TagForm::Args),
 ];
 
 /// `name` has no `@`; `None` for an unknown tag.
@@ -126,19 +127,19 @@ pub(crate) fn form_of(name: &str) -> Option<TagForm> {
 }
 
 /// `name` has no `@`; `None` for an unknown tag.
-pub(crate) fn places_of(name: &str) -> Option<&'static [TagPlace]> {
+pub(crate) fn places_of(name: &str) -> Option<&'static [TagPosition]> {
     TAGS.iter()
         .find(|(tag, ..)| *tag == name)
         .map(|(_, places, _)| *places)
 }
 
-pub(crate) fn tags_at(place: TagPlace) -> impl Iterator<Item = &'static str> {
+pub(crate) fn tags_at(place: TagPosition) -> impl Iterator<Item = &'static str> {
     TAGS.iter()
         .filter(move |(_, places, _)| places.contains(&place))
         .map(|(tag, ..)| *tag)
 }
 
 /// The tag at one of these places that `name` probably misspells.
-pub(crate) fn nearest_tag(name: &str, places: &[TagPlace]) -> Option<&'static str> {
+pub(crate) fn nearest_tag(name: &str, places: &[TagPosition]) -> Option<&'static str> {
     nearest_word(name, places.iter().flat_map(|place| tags_at(*place)))
 }

@@ -1,20 +1,20 @@
 //! `[budget]` of a herd: what its runs may cost in a month.
 
-use super::toml_reader::Reader;
+use super::toml_reader::TomlReader;
 use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, DeValue};
 
 /// In hundredths of the currency of the cluster's prices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Budget {
+pub struct CostBudget {
     /// From this amount on, the cluster warns.
     pub warn: Option<u64>,
     /// From this amount on, no run starts.
     pub stop: Option<u64>,
 }
 
-impl Budget {
-    pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Self {
+impl CostBudget {
+    pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Self {
         let Some(table) = reader.section(root, "budget", &["warn", "stop"]) else {
             return Self::default();
         };

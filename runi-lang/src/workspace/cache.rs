@@ -15,7 +15,7 @@
 //!
 //! The time of a file that changed during a check is not trusted. If the directory cannot be written, checks run without a cache.
 
-use super::index::Digest;
+use super::index::ItemDigest;
 use rayon::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -40,8 +40,8 @@ pub(super) fn name(environment: &str) -> String {
 
 /// Identifies this build by the version of Runi and by the size and time of the binary.
 #[must_use]
-pub fn build_key() -> Digest {
-    static KEY: OnceLock<Digest> = OnceLock::new();
+pub fn build_key() -> ItemDigest {
+    static KEY: OnceLock<ItemDigest> = OnceLock::new();
     *KEY.get_or_init(|| {
         let mut hasher = blake3::Hasher::new();
         hasher.update(env!("CARGO_PKG_VERSION").as_bytes());
@@ -90,8 +90,8 @@ fn seal(path: &Path, content: &[u8]) -> Option<blake3::Hash> {
 }
 
 /// The first 128 bits of a hash.
-pub(super) fn digest(hasher: &blake3::Hasher) -> Digest {
-    let mut digest = Digest::default();
+pub(super) fn digest(hasher: &blake3::Hasher) -> ItemDigest {
+    let mut digest = ItemDigest::default();
     hasher.finalize_xof().fill(&mut digest);
     digest
 }

@@ -1,16 +1,16 @@
 //! Says what the pipelines of each feature are built from, so that a caller can build only those that may have changed.
 
-use super::index::Digest;
+use super::index::ItemDigest;
 use super::links::DiskLinks;
 use super::{Workspace, cache};
-use crate::check::{Lookup, ScenarioFacts, SensitiveColumns};
-use crate::db::Dependency;
+use crate::check::{ScenarioFacts, SensitiveColumns, WorkspaceLookup};
+use crate::db::LookupDependency;
 use std::collections::BTreeMap;
 
 impl Workspace {
     /// A digest for each feature file. While it is the same, so are the file's steps and pipelines, apart from positions in other files.
     #[must_use]
-    pub fn feature_digests(&self) -> BTreeMap<&str, Digest> {
+    pub fn feature_digests(&self) -> BTreeMap<&str, ItemDigest> {
         let (lookup, scenarios): (_, Vec<(&str, &ScenarioFacts)>) =
             (self.lookup(), self.scenarios().collect());
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
@@ -49,7 +49,7 @@ impl Workspace {
                 .update(&file.hash)
                 .update(file.dependency_digests.as_flattened());
             for dependency in &file.check.dependencies {
-                if let Dependency::Steps(name) = dependency {
+                if let LookupDependency::Steps(name) = dependency {
                     hasher.update(steps.entry(name).or_insert_with(|| bodies(name)));
                 }
             }

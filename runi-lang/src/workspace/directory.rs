@@ -13,7 +13,7 @@ const MAX_GIT_FILE: usize = 1 << 14;
 
 /// A directory that is not ignored.
 #[derive(Debug, Clone)]
-pub struct Directory {
+pub struct WorkspaceDirectory {
     disk: PathBuf,
     /// Relative to the root of the repository, with `/`.
     path: String,
@@ -23,27 +23,27 @@ pub struct Directory {
 
 /// The entries of a directory.
 #[derive(Debug)]
-pub struct Listing {
+pub struct DirectoryListing {
     /// Relative to the root of the repository, with `/`.
     path: String,
     rules: Arc<IgnoreRules>,
     /// Without ignored ones, with their names.
-    pub directories: Vec<(String, Directory)>,
+    pub directories: Vec<(String, WorkspaceDirectory)>,
     /// Files, links and others. [`Self::is_ignored`] tells which ones are ignored.
-    pub files: Vec<File>,
+    pub files: Vec<DirectoryFile>,
     /// Whether this is the root of a repository.
     pub has_git: bool,
 }
 
 #[derive(Debug)]
-pub struct File {
+pub struct DirectoryFile {
     /// Invalid characters are replaced by `�`.
     pub name: String,
     pub kind: FileType,
     pub entry: DirEntry,
 }
 
-impl Directory {
+impl WorkspaceDirectory {
     /// The directory at `path`. The ignore files of its parents apply, up to the root of its repository. Without a repository, parents have
     /// no rules.
     ///
@@ -106,7 +106,7 @@ impl Directory {
 
     /// # Errors
     /// When the directory cannot be read.
-    pub fn read(&self) -> io::Result<Listing> {
+    pub fn read(&self) -> io::Result<DirectoryListing> {
         let (mut directories, mut files, mut has_git) = (Vec::new(), Vec::new(), false);
         for entry in std::fs::read_dir(&self.disk)? {
             let entry = entry?;
@@ -118,7 +118,7 @@ impl Directory {
             if kind.is_dir() {
                 directories.push((name, entry.path()))
             } else {
-                files.push(File { name, kind, entry })
+                files.push(DirectoryFile { name, kind, entry })
             }
         }
         let existing: Vec<&str> = files
@@ -132,7 +132,7 @@ impl Directory {
             (!rules.is_ignored(&child.path, true)).then_some((name, child))
         };
         let directories = directories.into_iter().filter_map(child).collect();
-        Ok(Listing {
+        Ok(DirectoryListing {
             path: self.path.clone(),
             rules,
             directories,
@@ -142,9 +142,9 @@ impl Directory {
     }
 }
 
-impl Listing {
+impl DirectoryListing {
     #[must_use]
-    pub fn is_ignored(&self, file: &File) -> bool {
+    pub fn is_ignored(&self, file: &DirectoryFile) -> bool {
         self.rules.is_ignored(&join(&self.path, &file.name), false)
     }
 }

@@ -1,9 +1,9 @@
 //! Checks edited files without looking at the disk or at the other files, so that the time of a key does not grow with the workspace.
 
-use super::index::{Index, Space};
+use super::index::{ExportNamespace, WorkspaceIndex};
 use super::report::SHOWN_PER_FILE;
 use super::{OpenError, Workspace};
-use crate::db::Dependency;
+use crate::db::LookupDependency;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::sql::SqlEngine;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ impl Workspace {
         self.files.contains_key(path)
     }
 
-    pub(crate) fn index(&self) -> &Index {
+    pub(crate) fn index(&self) -> &WorkspaceIndex {
         &self.index
     }
 
@@ -96,11 +96,11 @@ impl Workspace {
     }
 
     /// The files that define this contract or step, and those that may use it. A check with errors may have stopped before it looked.
-    pub(crate) fn files_with(&self, space: Space, name: &str) -> Vec<String> {
-        let wanted = if space == Space::Step {
-            Dependency::Steps(name.to_owned())
+    pub(crate) fn files_with(&self, space: ExportNamespace, name: &str) -> Vec<String> {
+        let wanted = if space == ExportNamespace::Step {
+            LookupDependency::Steps(name.to_owned())
         } else {
-            Dependency::Contract(name.to_owned())
+            LookupDependency::Contract(name.to_owned())
         };
         let users = self.files.iter().filter(|(_, file)| {
             file.check.dependencies.contains(&wanted)

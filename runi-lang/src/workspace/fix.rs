@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The result of applying fixes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Changes {
+pub struct AppliedFixes {
     /// New texts by path.
     pub files: BTreeMap<String, String>,
     /// Titles of the applied fixes, in order.
@@ -46,8 +46,8 @@ fn chosen(diagnostics: &[Diagnostic], safe_only: bool) -> (Vec<&Fix>, usize) {
 }
 
 /// Applies fixes; `text` returns the current text of a file.
-fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> Changes {
-    let mut changes = Changes::default();
+fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> AppliedFixes {
+    let mut changes = AppliedFixes::default();
     let mut taken: BTreeMap<&str, Vec<&Edit>> = BTreeMap::new();
     for fix in fixes {
         let known = |edit: &Edit| {
@@ -95,7 +95,7 @@ pub(crate) fn with_safe_fixes(
     let mut fixes = chosen(diagnostics, true).0;
     fixes.retain(|fix| fix.edits.iter().all(|edit| edit.path == path));
     let fixed = |fixes: &[&Fix]| apply(fixes, |_| Some(Arc::clone(text))).files.remove(path);
-    let mut trial = Trial::default();
+    let mut trial = FixSearch::default();
     trial
         .add_valid(&fixes, &mut |fixes| {
             Ok(fixed(fixes).is_none_or(|text| is_valid(&text)))
@@ -128,7 +128,7 @@ fn rewrite(before: &str, edits: &[&Edit]) -> Option<String> {
 
 impl Workspace {
     /// Applies the fixes of a report and checks the result. A fix that introduces an error of a new kind in a file is left out. Writes
-    /// nothing: the caller writes [`Changes::files`].
+    /// nothing: the caller writes [`AppliedFixes::files`].
     ///
     /// # Errors
     /// When the workspace cannot be read.
@@ -137,7 +137,7 @@ impl Workspace {
         report: &Report,
         safe_only: bool,
         engine: impl Fn() -> Arc<dyn SqlEngine>,
-    ) -> Result<Changes, OpenError> {
+    ) -> Result<AppliedFixes, OpenError> {
         let (fixes, unsafe_left) = chosen(&report.diagnostics, safe_only);
         let changes = |fixes: &[&Fix]| {
             apply(fixes, |path| {
@@ -148,13 +148,13 @@ impl Workspace {
                     .or_else(|| self.text(path))
             })
         };
-        let mut trial = Trial::default();
+        let mut trial = FixSearch::default();
         trial.add_valid(&fixes, &mut |fixes| {
             let files = changes(fixes).files;
             if files.is_empty() {
                 return Ok(true);
             }
-            let tree = Overlay {
+            let tree = PatchedTree {
                 below: Arc::clone(self.tree()),
                 files,
             };
@@ -163,7 +163,7 @@ impl Workspace {
             Ok(has_no_new_errors(&report.diagnostics, &after.diagnostics))
         })?;
         let refused = trial.refused.iter().map(|fix| fix.title.clone()).collect();
-        Ok(Changes {
+        Ok(AppliedFixes {
             refused,
             unsafe_left,
             ..changes(&trial.taken)
@@ -173,12 +173,12 @@ impl Workspace {
 
 /// Searches for the fixes that introduce no error.
 #[derive(Default)]
-struct Trial<'t> {
+struct FixSearch<'t> {
     taken: Vec<&'t Fix>,
     refused: Vec<&'t Fix>,
 }
 
-impl<'t> Trial<'t> {
+impl<'t> FixSearch<'t> {
     /// Adds the fixes that introduce no error together with those already taken. A set with an error is split in half, so that a single bad
     /// fix among many costs few checks.
     fn add_valid(
@@ -219,12 +219,12 @@ pub(crate) fn has_no_new_errors(before: &[Diagnostic], after: &[Diagnostic]) -> 
 
 /// A tree with some files replaced. It has no disk root, so that the check does not write to the cache.
 #[derive(Debug)]
-struct Overlay {
+struct PatchedTree {
     below: Arc<dyn FileTree>,
     files: BTreeMap<String, String>,
 }
 
-impl FileTree for Overlay {
+impl FileTree for PatchedTree {
     fn list(&self, scope: &super::files::Scope) -> std::io::Result<Vec<super::files::Entry>> {
         self.below.list(scope)
     }

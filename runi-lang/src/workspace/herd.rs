@@ -1,10 +1,10 @@
 //! `*.herd` files: teams that share the cluster, and their limits. Each TOML file describes one herd.
 
-use super::budget::Budget;
+use super::budget::CostBudget;
 use super::manifest::{is_secret_reference, read_inference, read_keys};
 use super::permission::Permission;
-use super::processing::Processing;
-use super::toml_reader::{Reader, span_of};
+use super::processing::ProcessingDetails;
+use super::toml_reader::{TomlReader, span_of};
 use runi_model::diagnostic::{Diagnostic, Place, TextRange};
 use runi_model::diagnostics::workspace as problems;
 use runi_model::size::parse_bytes;
@@ -34,20 +34,20 @@ pub struct Herd {
     pub doc: String,
     pub quotas: Quotas,
     #[serde(default)]
-    pub budget: Budget,
+    pub budget: CostBudget,
     /// Members and permissions by role.
-    pub roles: BTreeMap<String, Role>,
+    pub roles: BTreeMap<String, HerdRole>,
     /// How many other people have to approve a change on a cluster.
     #[serde(default)]
     pub approvals: u32,
-    pub isolation: Isolation,
+    pub isolation: SliceIsolation,
     pub secrets: Vec<String>,
-    pub masking: Masking,
-    pub permissions: Permissions,
+    pub masking: MaskingPolicy,
+    pub permissions: HerdPermissions,
     /// `[privacy] inference = "deny"`, for its scenarios.
     pub denies_inference: bool,
     /// What only people know about the processing of personal data.
-    pub processing: Processing,
+    pub processing: ProcessingDetails,
 }
 
 /// Upper limits; `None` means the limit of the cluster.
@@ -63,7 +63,7 @@ pub struct Quotas {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Role {
+pub struct HerdRole {
     /// People and groups, such as `@ada`.
     pub members: Vec<String>,
     /// All that they may do.
@@ -72,7 +72,7 @@ pub struct Role {
 
 /// The isolation of slices from each other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Isolation {
+pub struct SliceIsolation {
     pub network: Network,
     /// The labels that a node must have.
     pub nodes: BTreeMap<String, String>,
@@ -95,7 +95,7 @@ pub enum Network {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Masking {
+pub struct MaskingPolicy {
     /// The reference of the secret key for `hash` and `tokenise`; `None` means that of the environment.
     pub key: Option<String>,
     /// The reference of the secret key for `encrypt`; `None` means that of the environment.
@@ -106,13 +106,13 @@ pub struct Masking {
 
 /// Permissions beyond the default.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Permissions {
+pub struct HerdPermissions {
     /// Whether the quarantine may contain rows as they were read.
     pub raw_quarantine: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reading {
+pub struct ParsedHerd {
     /// `None` when the name is missing.
     pub herd: Option<Herd>,
     pub name_range: Option<TextRange>,
@@ -121,8 +121,8 @@ pub struct Reading {
 
 /// `path` is used in diagnostics.
 #[must_use]
-pub fn read(path: &str, text: &str) -> Reading {
-    let mut reader = Reader::new(path);
+pub fn read(path: &str, text: &str) -> ParsedHerd {
+    let mut reader = TomlReader::new(path);
     let root = reader.parse(text);
     reader.only(
         &root,
@@ -155,7 +155,7 @@ pub fn read(path: &str, text: &str) -> Reading {
         ..Herd::default()
     };
     read_quotas(&mut reader, &root, &mut herd.quotas);
-    herd.budget = Budget::read(&mut reader, &root);
+    herd.budget = CostBudget::read(&mut reader, &root);
     read_roles(&mut reader, &root, &mut herd.roles);
     herd.approvals = read_approvals(&mut reader, &root);
     if let Some(table) = reader.section(
@@ -186,7 +186,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     }
     read_masking(&mut reader, &root, &mut herd.masking);
     herd.denies_inference = read_inference(&mut reader, &root);
-    herd.processing = Processing::read(&mut reader, &root);
+    herd.processing = ProcessingDetails::read(&mut reader, &root);
     if let Some(table) = reader.section(&root, "permissions", &["raw_quarantine"]) {
         herd.permissions.raw_quarantine =
             reader.boolean(table, "raw_quarantine").unwrap_or_default();
@@ -196,14 +196,14 @@ pub fn read(path: &str, text: &str) -> Reading {
         name: name.into_inner(),
         ..herd
     });
-    Reading {
+    ParsedHerd {
         herd,
         name_range,
         diagnostics: reader.finish(),
     }
 }
 
-fn read_network(reader: &mut Reader<'_>, table: &DeTable<'_>) -> Network {
+fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Network {
     match table.get("network").map(|value| value.get_ref()) {
         None | Some(DeValue::Boolean(false)) => Network::Nothing,
         Some(DeValue::Boolean(true)) => Network::Everything,
@@ -244,7 +244,7 @@ fn read_network(reader: &mut Reader<'_>, table: &DeTable<'_>) -> Network {
     }
 }
 
-fn read_quotas(reader: &mut Reader<'_>, root: &DeTable<'_>, quotas: &mut Quotas) {
+fn read_quotas(reader: &mut TomlReader<'_>, root: &DeTable<'_>, quotas: &mut Quotas) {
     let Some(table) = reader.section(root, "quotas", &["cpu", "memory", "io", "slices"]) else {
         return;
     };
@@ -272,7 +272,11 @@ fn read_quotas(reader: &mut Reader<'_>, root: &DeTable<'_>, quotas: &mut Quotas)
     quotas.slices = amount("slices", "a whole number", |text| text.parse().ok());
 }
 
-fn read_roles(reader: &mut Reader<'_>, root: &DeTable<'_>, roles: &mut BTreeMap<String, Role>) {
+fn read_roles(
+    reader: &mut TomlReader<'_>,
+    root: &DeTable<'_>,
+    roles: &mut BTreeMap<String, HerdRole>,
+) {
     let Some(table) = reader.table(root, "roles") else {
         return;
     };
@@ -285,7 +289,7 @@ fn read_roles(reader: &mut Reader<'_>, root: &DeTable<'_>, roles: &mut BTreeMap<
                 .collect()
         };
         let role = match value.get_ref() {
-            DeValue::Array(_) | DeValue::String(_) => Role {
+            DeValue::Array(_) | DeValue::String(_) => HerdRole {
                 members: strings(reader.strings(table, name.get_ref())),
                 can: Permission::READ.iter().copied().collect(),
             },
@@ -295,7 +299,7 @@ fn read_roles(reader: &mut Reader<'_>, root: &DeTable<'_>, roles: &mut BTreeMap<
                 };
                 reader.only(role, "a role", ROLE_KEYS);
                 let can = read_permissions(reader, role);
-                Role {
+                HerdRole {
                     members: strings(reader.strings(role, "members")),
                     can,
                 }
@@ -305,7 +309,7 @@ fn read_roles(reader: &mut Reader<'_>, root: &DeTable<'_>, roles: &mut BTreeMap<
     }
 }
 
-fn read_approvals(reader: &mut Reader<'_>, root: &DeTable<'_>) -> u32 {
+fn read_approvals(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> u32 {
     let Some(table) = reader.section(root, "approvals", &["required"]) else {
         return 0;
     };
@@ -328,7 +332,7 @@ fn read_approvals(reader: &mut Reader<'_>, root: &DeTable<'_>) -> u32 {
 }
 
 /// `can` adds to `read`, and `only` names everything.
-fn read_permissions(reader: &mut Reader<'_>, role: &DeTable<'_>) -> BTreeSet<Permission> {
+fn read_permissions(reader: &mut TomlReader<'_>, role: &DeTable<'_>) -> BTreeSet<Permission> {
     let (key, given) = if role.contains_key("only") {
         ("only", &[][..])
     } else {
@@ -347,7 +351,7 @@ fn read_permissions(reader: &mut Reader<'_>, role: &DeTable<'_>) -> BTreeSet<Per
     permissions
 }
 
-fn read_masking(reader: &mut Reader<'_>, root: &DeTable<'_>, masking: &mut Masking) {
+fn read_masking(reader: &mut TomlReader<'_>, root: &DeTable<'_>, masking: &mut MaskingPolicy) {
     let Some(table) = reader.section(root, "masking", &["key", "encryption_key", "policy"]) else {
         return;
     };

@@ -1,8 +1,8 @@
 //! The exported names of a workspace. The index is built from exports alone; summaries are read only when they are needed.
 
-use super::summary::Summary;
+use super::summary::FileSummary;
 use crate::check::{ContractEntry, StepEntry, StepFlows};
-use crate::db::Dependency;
+use crate::db::LookupDependency;
 use rustc_hash::FxHashMap;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 
 /// The namespaces of exported names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Space {
+pub enum ExportNamespace {
     /// Contracts by name.
     Contract,
     /// Reusable steps by name.
@@ -22,33 +22,33 @@ pub enum Space {
 }
 
 /// 128 bits of a hash, which are enough to distinguish versions of an item.
-pub type Digest = [u8; 16];
+pub type ItemDigest = [u8; 16];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Export {
-    pub space: Space,
+pub struct ExportedName {
+    pub space: ExportNamespace,
     /// The name, or the slug of a scenario.
     pub name: Arc<str>,
     /// The domain and version of a step. Items with the same name and qualifier are duplicates.
     pub qualifier: String,
-    /// The key of its range in the file's [`crate::ast::Spans`].
+    /// The key of its range in the file's [`crate::ast::ItemSpans`].
     pub item: String,
     /// Changes with everything that other files can see.
-    pub digest: Digest,
+    pub digest: ItemDigest,
 }
 
 /// In the order of the summary.
 #[must_use]
-pub fn exports(summary: &Summary) -> Vec<Export> {
-    let contracts = summary.contracts.iter().map(|binding| Export {
-        space: Space::Contract,
+pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
+    let contracts = summary.contracts.iter().map(|binding| ExportedName {
+        space: ExportNamespace::Contract,
         name: binding.contract.name.as_str().into(),
         qualifier: String::new(),
         item: binding.contract.name.clone(),
         digest: short(binding.hash.as_bytes()),
     });
-    let steps = summary.steps.iter().map(|step| Export {
-        space: Space::Step,
+    let steps = summary.steps.iter().map(|step| ExportedName {
+        space: ExportNamespace::Step,
         name: step.key.name.as_str().into(),
         qualifier: format!(
             "{}@{}",
@@ -58,8 +58,8 @@ pub fn exports(summary: &Summary) -> Vec<Export> {
         item: format!("Step/{}", step.key.display()),
         digest: short(&serde_json::to_vec(step).unwrap_or_default()),
     });
-    let scenarios = summary.scenarios.iter().map(|scenario| Export {
-        space: Space::Scenario,
+    let scenarios = summary.scenarios.iter().map(|scenario| ExportedName {
+        space: ExportNamespace::Scenario,
         name: scenario.slug.as_str().into(),
         qualifier: String::new(),
         item: format!("Scenario/{}", scenario.name),
@@ -68,27 +68,27 @@ pub fn exports(summary: &Summary) -> Vec<Export> {
     contracts.chain(steps).chain(scenarios).collect()
 }
 
-fn short(bytes: &[u8]) -> Digest {
+fn short(bytes: &[u8]) -> ItemDigest {
     super::cache::digest(blake3::Hasher::new().update(bytes))
 }
 
 /// A summary in memory, or one in the check cache that is decoded when it is first needed.
 #[derive(Clone)]
 pub enum LazySummary {
-    Ready(Arc<Summary>),
-    Stored(Arc<Stored>),
+    Ready(Arc<FileSummary>),
+    Stored(Arc<StoredSummary>),
 }
 
 /// An encoded summary in the cache.
-pub struct Stored {
+pub struct StoredSummary {
     /// JSON, because contracts omit absent fields, which the format of the cache does not allow.
     json: String,
-    decoded: OnceLock<Arc<Summary>>,
+    decoded: OnceLock<Arc<FileSummary>>,
 }
 
 impl LazySummary {
     #[must_use]
-    pub fn get(&self) -> Arc<Summary> {
+    pub fn get(&self) -> Arc<FileSummary> {
         match self {
             Self::Ready(summary) => Arc::clone(summary),
             // The checksum of the whole cache was verified, so decoding succeeds.
@@ -114,7 +114,7 @@ impl Serialize for LazySummary {
 
 impl<'de> Deserialize<'de> for LazySummary {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self::Stored(Arc::new(Stored {
+        Ok(Self::Stored(Arc::new(StoredSummary {
             json: String::deserialize(deserializer)?,
             decoded: OnceLock::new(),
         })))
@@ -142,13 +142,13 @@ pub struct ItemRef {
 pub struct IndexedFile {
     /// Relative to the root.
     pub path: Arc<str>,
-    pub exports: Arc<[Export]>,
+    pub exports: Arc<[ExportedName]>,
     pub summary: LazySummary,
     pub flows: Arc<[IndexedFlows]>,
 }
 
 /// The flows of a reusable step, with their digest.
-pub type IndexedFlows = (Arc<StepFlows>, Digest);
+pub type IndexedFlows = (Arc<StepFlows>, ItemDigest);
 
 /// Adds a digest.
 #[must_use]
@@ -160,26 +160,27 @@ pub fn indexed_flows(flows: &Arc<StepFlows>) -> IndexedFlows {
 }
 
 #[derive(Debug, Default)]
-pub struct Index {
+pub struct WorkspaceIndex {
     files: Vec<IndexedFile>,
-    by_name: BTreeMap<Space, FxHashMap<Arc<str>, Vec<ItemRef>>>,
+    by_name: BTreeMap<ExportNamespace, FxHashMap<Arc<str>, Vec<ItemRef>>>,
 }
 
 /// Two items with the same name that must be unique.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Clash<'i> {
-    pub space: Space,
+pub struct NameClash<'i> {
+    pub space: ExportNamespace,
     /// The path and export of the later item.
-    pub later: (&'i str, &'i Export),
+    pub later: (&'i str, &'i ExportedName),
     /// The path and export of the first item.
-    pub first: (&'i str, &'i Export),
+    pub first: (&'i str, &'i ExportedName),
 }
 
-impl Index {
+impl WorkspaceIndex {
     /// `files` are sorted by path.
     #[must_use]
     pub fn new(files: Vec<IndexedFile>) -> Self {
-        let mut by_name: BTreeMap<Space, FxHashMap<Arc<str>, Vec<ItemRef>>> = BTreeMap::new();
+        let mut by_name: BTreeMap<ExportNamespace, FxHashMap<Arc<str>, Vec<ItemRef>>> =
+            BTreeMap::new();
         for (file, indexed) in files.iter().enumerate() {
             let mut counts = [0u32; 3];
             for (export, item) in indexed.exports.iter().enumerate() {
@@ -203,7 +204,7 @@ impl Index {
         Self { files, by_name }
     }
 
-    fn find(&self, space: Space, name: &str) -> &[ItemRef] {
+    fn find(&self, space: ExportNamespace, name: &str) -> &[ItemRef] {
         self.by_name
             .get(&space)
             .and_then(|names| names.get(name))
@@ -211,14 +212,14 @@ impl Index {
             .unwrap_or_default()
     }
 
-    fn export(&self, item: ItemRef) -> Option<(&IndexedFile, &Export)> {
+    fn export(&self, item: ItemRef) -> Option<(&IndexedFile, &ExportedName)> {
         let file = self.files.get(item.file as usize)?;
         Some((file, file.exports.get(item.export as usize)?))
     }
 
     #[must_use]
     pub fn contract(&self, name: &str) -> Option<ContractEntry> {
-        let item = *self.find(Space::Contract, name).first()?;
+        let item = *self.find(ExportNamespace::Contract, name).first()?;
         let file = self.files.get(item.file as usize)?;
         let binding = file
             .summary
@@ -243,7 +244,7 @@ impl Index {
                 .map(|(flows, _)| Arc::clone(flows));
             Some(Arc::new(StepEntry { flows, ..entry }))
         };
-        self.find(Space::Step, name)
+        self.find(ExportNamespace::Step, name)
             .iter()
             .filter_map(step)
             .collect()
@@ -251,7 +252,7 @@ impl Index {
 
     /// The names in a space, sorted.
     #[must_use]
-    pub fn names(&self, space: Space) -> Vec<String> {
+    pub fn names(&self, space: ExportNamespace) -> Vec<String> {
         let mut names: Vec<String> = self
             .by_name
             .get(&space)
@@ -265,11 +266,11 @@ impl Index {
 
     /// The paths of the files with the contract or the steps that a check looked up. Empty for lists of names.
     #[must_use]
-    pub fn exporters(&self, dependency: &Dependency) -> Vec<String> {
+    pub fn exporters(&self, dependency: &LookupDependency) -> Vec<String> {
         let items = match dependency {
-            Dependency::Contract(name) => self.find(Space::Contract, name),
-            Dependency::Steps(name) => self.find(Space::Step, name),
-            Dependency::ContractNames | Dependency::StepNames => &[],
+            LookupDependency::Contract(name) => self.find(ExportNamespace::Contract, name),
+            LookupDependency::Steps(name) => self.find(ExportNamespace::Step, name),
+            LookupDependency::ContractNames | LookupDependency::StepNames => &[],
         };
         items
             .iter()
@@ -286,7 +287,7 @@ impl Index {
 
     /// All duplicates, by name and path.
     #[must_use]
-    pub fn clashes(&self) -> Vec<Clash<'_>> {
+    pub fn clashes(&self) -> Vec<NameClash<'_>> {
         let all = self
             .by_name
             .iter()
@@ -302,7 +303,7 @@ impl Index {
                     .take(i)
                     .find(|(_, other)| other.qualifier == export.qualifier);
                 if let Some((first_file, first_export)) = first {
-                    clashes.push(Clash {
+                    clashes.push(NameClash {
                         space: *space,
                         later: (&file.path, export),
                         first: (&first_file.path, first_export),
@@ -315,13 +316,13 @@ impl Index {
 
     /// A digest of what a check looked up. It changes when the result of the lookup changes.
     #[must_use]
-    pub fn digest(&self, dependency: &Dependency) -> Digest {
+    pub fn digest(&self, dependency: &LookupDependency) -> ItemDigest {
         let mut hasher = blake3::Hasher::new();
         let (space, name) = match dependency {
-            Dependency::Contract(name) => (Space::Contract, Some(name)),
-            Dependency::Steps(name) => (Space::Step, Some(name)),
-            Dependency::ContractNames => (Space::Contract, None),
-            Dependency::StepNames => (Space::Step, None),
+            LookupDependency::Contract(name) => (ExportNamespace::Contract, Some(name)),
+            LookupDependency::Steps(name) => (ExportNamespace::Step, Some(name)),
+            LookupDependency::ContractNames => (ExportNamespace::Contract, None),
+            LookupDependency::StepNames => (ExportNamespace::Step, None),
         };
         match name {
             Some(name) => {
@@ -336,7 +337,7 @@ impl Index {
                     if let Some((_, flows)) = file
                         .flows
                         .get(item.at as usize)
-                        .filter(|_| space == Space::Step)
+                        .filter(|_| space == ExportNamespace::Step)
                     {
                         hasher.update(flows);
                     }

@@ -2,7 +2,7 @@
 
 use super::Environment;
 use super::files::FileTree;
-use crate::check::Links;
+use crate::check::LinkResolver;
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -138,7 +138,7 @@ fn parts(path: &Path) -> VecDeque<OsString> {
         .collect()
 }
 
-impl Links for DiskLinks {
+impl LinkResolver for DiskLinks {
     fn places(&self) -> &[String] {
         &self.places
     }

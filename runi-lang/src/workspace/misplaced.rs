@@ -1,6 +1,6 @@
 //! Finds misplaced files. Without a warning, a feature that is never run would look like one without errors.
 
-use super::directory::{Directory, join};
+use super::directory::{WorkspaceDirectory, join};
 use super::files::{Role, Scope};
 use super::manifest::{self, Manifest};
 use runi_model::diagnostic::Diagnostic;
@@ -24,7 +24,7 @@ pub(super) fn is_stray(scope: &Scope, path: &str) -> bool {
 /// workspaces and hidden and ignored files, and does not follow links.
 pub(super) fn below(root: &Path, scope: &Scope) -> Vec<String> {
     let folders = scope.roots();
-    let mut open: Vec<(String, Directory, usize)> = Directory::open(root)
+    let mut open: Vec<(String, WorkspaceDirectory, usize)> = WorkspaceDirectory::open(root)
         .into_iter()
         .map(|root| (String::new(), root, 1))
         .collect();

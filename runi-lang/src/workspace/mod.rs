@@ -32,27 +32,29 @@ mod toml_reader;
 mod verify;
 mod working_copy;
 
-pub use budget::Budget;
+pub use budget::CostBudget;
 pub use cache::build_key;
 pub use files::FileTree;
 pub use herd::Herd;
-pub use manifest::{Connection, DEFAULT_ENVIRONMENT, Environment, Manifest, Rebind, SecretSource};
+pub use manifest::{
+    Connection, DEFAULT_ENVIRONMENT, EndpointOverride, Environment, Manifest, SecretSource,
+};
 pub use memory_tree::MemoryTree;
 pub use permission::Permission;
 pub(crate) use pipelines::PipelineLookup;
-pub use processing::Processing;
-pub use report::{Promises, Report, Stats};
+pub use processing::ProcessingDetails;
+pub use report::{CheckStats, PromiseCounts, Report};
 pub use runnable::Runnable;
 pub use working_copy::WorkingCopy;
 
 use crate::check::{ContractEntry, ScenarioFacts};
 use crate::db;
-use crate::db::{Counts, Database, Herds};
-use index::{Digest, Index};
+use crate::db::{CompilerDatabase, HerdsByName, QueryCounts};
+use index::{ItemDigest, WorkspaceIndex};
 use rayon::prelude::*;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::sql::SqlEngine;
-use scan::FileState;
+use scan::ScannedFile;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -100,16 +102,16 @@ pub struct Workspace {
     variables: Vec<(String, String)>,
     /// The time of the check, in seconds since 1970. `None` if it does not matter, as for a comparison.
     now: Option<i64>,
-    settings: Settings,
-    db: Database,
-    files: BTreeMap<Arc<str>, FileState>,
-    index: Arc<Index>,
+    settings: WorkspaceSettings,
+    db: CompilerDatabase,
+    files: BTreeMap<Arc<str>, ScannedFile>,
+    index: Arc<WorkspaceIndex>,
     /// Whether the exports of `files` are newer than `index`.
     index_is_stale: bool,
     /// Whether the exports changed since the checks in `files` were made.
     exports_changed: bool,
     /// The digest of the shared settings with which the checks in `files` were made.
-    checked_world: Option<Digest>,
+    checked_world: Option<ItemDigest>,
     /// The version of the engine that made the checks; empty if there are none.
     checked_engine: String,
     cache_loaded: bool,
@@ -120,7 +122,7 @@ pub struct Workspace {
 
 /// The contents of `Runi.toml`, `Runi.lock` and the herds.
 #[derive(Debug)]
-struct Settings {
+struct WorkspaceSettings {
     text: Arc<str>,
     reading: manifest::Reading,
     lock: Result<lock::Lock, Box<Diagnostic>>,
@@ -129,10 +131,10 @@ struct Settings {
     /// The problems of plugins.
     plugins: Vec<Diagnostic>,
     environment: Arc<Environment>,
-    herds: Arc<Herds>,
+    herds: Arc<HerdsByName>,
 }
 
-impl Default for Settings {
+impl Default for WorkspaceSettings {
     fn default() -> Self {
         Self {
             text: Arc::default(),
@@ -171,8 +173,8 @@ impl Workspace {
             environment_name: environment.unwrap_or(DEFAULT_ENVIRONMENT).to_owned(),
             variables: Vec::new(),
             now: None,
-            settings: Settings::default(),
-            db: Database::default(),
+            settings: WorkspaceSettings::default(),
+            db: CompilerDatabase::default(),
             files: BTreeMap::new(),
             index: Arc::default(),
             index_is_stale: true,
@@ -264,7 +266,7 @@ impl Workspace {
     #[must_use]
     pub fn contracts(&self) -> Vec<ContractEntry> {
         self.index
-            .names(index::Space::Contract)
+            .names(index::ExportNamespace::Contract)
             .iter()
             .filter_map(|name| self.index.contract(name))
             .collect()
@@ -329,7 +331,7 @@ impl Workspace {
 
     /// How often each query ran in this process.
     #[must_use]
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> QueryCounts {
         self.db.counts()
     }
 
@@ -405,7 +407,7 @@ impl Workspace {
     }
 
     /// Whether everything that a check looked up in other files is unchanged.
-    fn dependencies_unchanged(&self, file: &FileState) -> bool {
+    fn dependencies_unchanged(&self, file: &ScannedFile) -> bool {
         file.check
             .dependencies
             .iter()
@@ -431,7 +433,7 @@ impl Workspace {
                 && file
                     .exports
                     .iter()
-                    .all(|export| export.space != index::Space::Step)
+                    .all(|export| export.space != index::ExportNamespace::Step)
             {
                 continue;
             }
@@ -473,7 +475,7 @@ impl Workspace {
             .into_par_iter()
             .map_with(self.db.clone(), |db, (path, input)| {
                 let check = Arc::clone(db::check(db, input));
-                let digests: Arc<[Digest]> = check
+                let digests: Arc<[ItemDigest]> = check
                     .dependencies
                     .iter()
                     .map(|dependency| index.digest(dependency))
@@ -491,14 +493,16 @@ impl Workspace {
 
     /// Gives the database the settings and the index, which is built again if it is stale.
     fn update_world(&mut self) {
-        let indexed = |(path, file): (&Arc<str>, &FileState)| index::IndexedFile {
+        let indexed = |(path, file): (&Arc<str>, &ScannedFile)| index::IndexedFile {
             path: Arc::clone(path),
             exports: Arc::clone(&file.exports),
             summary: file.summary.clone(),
             flows: Arc::clone(&file.flows),
         };
         if self.index_is_stale {
-            self.index = Arc::new(Index::new(self.files.iter().map(indexed).collect()));
+            self.index = Arc::new(WorkspaceIndex::new(
+                self.files.iter().map(indexed).collect(),
+            ));
             self.index_is_stale = false;
         }
         db::set_world(
@@ -515,7 +519,7 @@ impl Workspace {
     }
 
     /// A digest of the settings on which every check depends.
-    fn world_key(&self) -> Digest {
+    fn world_key(&self) -> ItemDigest {
         let mut hasher = blake3::Hasher::new();
         let settings = &self.settings;
         let herds: BTreeMap<&String, &Herd> = settings

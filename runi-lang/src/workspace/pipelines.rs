@@ -1,15 +1,16 @@
 //! Builds pipelines from checked scenarios.
 
-use super::index::{Index, Space};
+use super::index::{ExportNamespace, WorkspaceIndex};
 use super::links::DiskLinks;
-use super::{FileState, FileTree, Workspace};
+use super::{FileTree, ScannedFile, Workspace};
 use crate::ast::{FeatureFile, StepDef};
 use crate::check::{
-    ContractEntry, Lookup, ScenarioFacts, SensitiveColumns, StepEntry, StepKey, build_pipelines,
+    ContractEntry, ScenarioFacts, SensitiveColumns, StepEntry, StepKey, WorkspaceLookup,
+    build_pipelines,
 };
 use crate::db;
-use crate::db::{Database, Herds};
-use crate::lower::{Model, read_model};
+use crate::db::{CompilerDatabase, HerdsByName};
+use crate::lower::{LoweredFile, read_model};
 use crate::select::{SelectError, select};
 use crate::workspace::{Environment, Herd};
 use rayon::prelude::*;
@@ -126,7 +127,7 @@ impl Workspace {
     }
 
     /// The model of a file. If no check needed it, it is read without the database, so that the counts of a check do not change.
-    pub(crate) fn model(&self, path: &str) -> Option<Arc<Model>> {
+    pub(crate) fn model(&self, path: &str) -> Option<Arc<LoweredFile>> {
         self.lookup().model(path)
     }
 
@@ -149,11 +150,11 @@ impl Workspace {
 #[derive(Debug)]
 pub struct PipelineLookup<'w> {
     environment: &'w Environment,
-    index: &'w Index,
-    herds: &'w Herds,
-    files: &'w BTreeMap<Arc<str>, FileState>,
+    index: &'w WorkspaceIndex,
+    herds: &'w HerdsByName,
+    files: &'w BTreeMap<Arc<str>, ScannedFile>,
     tree: &'w dyn FileTree,
-    db: Mutex<Database>,
+    db: Mutex<CompilerDatabase>,
     features: Mutex<BTreeMap<String, Option<Arc<FeatureFile>>>>,
 }
 
@@ -165,7 +166,7 @@ impl PipelineLookup<'_> {
         }
     }
 
-    fn model(&self, path: &str) -> Option<Arc<Model>> {
+    fn model(&self, path: &str) -> Option<Arc<LoweredFile>> {
         let file = self.files.get(path)?;
         match file.input {
             Some(input) => Some(Arc::clone(db::model(&*runi_model::lock(&self.db), input))),
@@ -192,13 +193,13 @@ impl PipelineLookup<'_> {
     }
 }
 
-impl Lookup for PipelineLookup<'_> {
+impl WorkspaceLookup for PipelineLookup<'_> {
     fn contract(&self, name: &str) -> Option<ContractEntry> {
         self.index.contract(name)
     }
 
     fn contract_names(&self) -> Vec<String> {
-        self.index.names(Space::Contract)
+        self.index.names(ExportNamespace::Contract)
     }
 
     fn steps(&self, name: &str) -> Vec<Arc<StepEntry>> {
@@ -206,7 +207,7 @@ impl Lookup for PipelineLookup<'_> {
     }
 
     fn step_names(&self) -> Vec<String> {
-        self.index.names(Space::Step)
+        self.index.names(ExportNamespace::Step)
     }
 
     fn step_body(&self, key: &StepKey) -> Option<Arc<StepDef>> {

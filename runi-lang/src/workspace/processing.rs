@@ -1,12 +1,12 @@
 //! What only people know about the processing of personal data: the table `[privacy]` of `Runi.toml` and of herds.
 
-use super::toml_reader::Reader;
+use super::toml_reader::TomlReader;
 use serde::{Deserialize, Serialize};
 use toml::de::DeTable;
 
 /// The parts of the record of processing activities (article 30(1) of the GDPR) that no program can know.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Processing {
+pub struct ProcessingDetails {
     /// The name and contact details of the responsible organisation.
     pub controller: Option<String>,
     /// The name and contact details of the data protection officer.
@@ -34,8 +34,8 @@ pub(super) const KEYS: &[&str] = &[
     "measures",
 ];
 
-impl Processing {
-    pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Self {
+impl ProcessingDetails {
+    pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Self {
         let Some(table) = reader.table(root, "privacy") else {
             return Self::default();
         };

@@ -1,9 +1,9 @@
 //! The result of a check: its problems, sorted, with resolved places.
 
 use super::Workspace;
-use crate::ast::Spans;
-use crate::db::Counts;
-use crate::lower::Model;
+use crate::ast::ItemSpans;
+use crate::db::QueryCounts;
+use crate::lower::LoweredFile;
 use runi_model::diagnostic::{At, Diagnostic, Place, Severity, TextRange};
 use runi_model::diagnostics::names::{UNKNOWN_COLUMN, UNKNOWN_CONTRACT};
 use runi_model::diagnostics::syntax::{CONTRACT_NAME_MISSING, FIELD_NAME_MISSING};
@@ -22,12 +22,12 @@ pub struct Report {
     pub hidden: BTreeMap<String, usize>,
     /// The texts of the files to which the problems refer.
     pub sources: BTreeMap<String, Arc<str>>,
-    pub stats: Stats,
-    pub promises: Promises,
+    pub stats: CheckStats,
+    pub promises: PromiseCounts,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Stats {
+pub struct CheckStats {
     /// The number of contracts, features and herds.
     pub files: usize,
     pub parsed: usize,
@@ -39,7 +39,7 @@ pub struct Stats {
 
 /// The number of `Then` lines, and how many of them are checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Promises {
+pub struct PromiseCounts {
     pub checked: usize,
     pub total: usize,
 }
@@ -69,10 +69,10 @@ impl Workspace {
     }
 
     /// Collects the problems of all files and of the workspace as a whole.
-    pub(super) fn report(&self, counts: Counts) -> Report {
+    pub(super) fn report(&self, counts: QueryCounts) -> Report {
         let of_workspace = self.verify();
         let manifest = self.manifest();
-        let mut places = Places {
+        let mut places = SpanResolver {
             workspace: self,
             models: FxHashMap::default(),
         };
@@ -159,13 +159,13 @@ impl Workspace {
         });
     }
 
-    fn stats(&self, counts: Counts) -> Stats {
+    fn stats(&self, counts: QueryCounts) -> CheckStats {
         let readable = self
             .files
             .values()
             .filter(|file| file.is_readable())
             .count();
-        Stats {
+        CheckStats {
             files: self.files.len(),
             parsed: counts.parsed,
             summarised: counts.summarised,
@@ -174,16 +174,16 @@ impl Workspace {
         }
     }
 
-    fn promises(&self) -> Promises {
+    fn promises(&self) -> PromiseCounts {
         self.scenarios()
-            .fold(Promises::default(), |sum, (_, facts)| Promises {
+            .fold(PromiseCounts::default(), |sum, (_, facts)| PromiseCounts {
                 checked: sum.checked + facts.promises_checked,
                 total: sum.total + facts.promises_total,
             })
     }
 }
 
-fn key(diagnostic: &Diagnostic) -> (&str, Offsets, &str, &str) {
+fn key(diagnostic: &Diagnostic) -> (&str, SpanOffsets, &str, &str) {
     (
         &diagnostic.place.path,
         diagnostic
@@ -195,13 +195,13 @@ fn key(diagnostic: &Diagnostic) -> (&str, Offsets, &str, &str) {
     )
 }
 
-type Offsets = Option<(u32, u32)>;
+type SpanOffsets = Option<(u32, u32)>;
 
 impl Workspace {
     /// Replaces the items in the places of a diagnostic with their ranges.
     #[must_use]
     pub fn resolve(&self, diagnostic: Diagnostic) -> Diagnostic {
-        Places {
+        SpanResolver {
             workspace: self,
             models: FxHashMap::default(),
         }
@@ -210,12 +210,12 @@ impl Workspace {
 }
 
 /// Resolves items to ranges.
-struct Places<'w> {
+struct SpanResolver<'w> {
     workspace: &'w Workspace,
-    models: FxHashMap<String, Option<Arc<Model>>>,
+    models: FxHashMap<String, Option<Arc<LoweredFile>>>,
 }
 
-impl Places<'_> {
+impl SpanResolver<'_> {
     fn resolve(&mut self, mut diagnostic: Diagnostic) -> Diagnostic {
         self.place(&mut diagnostic.place);
         for label in &mut diagnostic.labels {
@@ -238,7 +238,7 @@ impl Places<'_> {
 }
 
 /// The range of an item, or of the closest item that contains it.
-fn find(spans: &Spans, item: &str) -> Option<TextRange> {
+fn find(spans: &ItemSpans, item: &str) -> Option<TextRange> {
     let mut item = item;
     loop {
         if let Some(range) = spans.get(item) {

@@ -2,10 +2,10 @@
 
 use super::cache;
 use super::files::{Entry, FileTree, Role, Scope, Stat};
-use super::index::{Digest, Export, IndexedFlows, LazySummary, exports};
-use super::{OpenError, Settings, Workspace, herd, lock, manifest};
+use super::index::{ExportedName, IndexedFlows, ItemDigest, LazySummary, exports};
+use super::{OpenError, Workspace, WorkspaceSettings, herd, lock, manifest};
 use crate::db;
-use crate::db::{File, FileCheck};
+use crate::db::{FileCheck, FileInput};
 use crate::syntax;
 use rayon::prelude::*;
 use runi_model::diagnostic::{Diagnostic, Place};
@@ -21,7 +21,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const RACY_NS: u64 = 50_000_000;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct FileState {
+pub(super) struct ScannedFile {
     pub(super) role: Role,
     /// The metadata of this content; `None` when it is not reliable.
     pub(super) stat: Option<Stat>,
@@ -31,19 +31,19 @@ pub(super) struct FileState {
     pub(super) unreadable: Option<Box<Diagnostic>>,
     /// The file in the database, if its text was needed.
     #[serde(skip)]
-    pub(super) input: Option<File>,
-    pub(super) exports: Arc<[Export]>,
+    pub(super) input: Option<FileInput>,
+    pub(super) exports: Arc<[ExportedName]>,
     pub(super) summary: LazySummary,
     /// Those of its reusable steps, in their order.
     pub(super) flows: Arc<[IndexedFlows]>,
     pub(super) check: Arc<FileCheck>,
     /// Digests of what the check looked up in other files, in the order of [`FileCheck::dependencies`].
-    pub(super) dependency_digests: Arc<[Digest]>,
+    pub(super) dependency_digests: Arc<[ItemDigest]>,
     #[serde(skip)]
-    pub(super) herd: Option<Box<herd::Reading>>,
+    pub(super) herd: Option<Box<herd::ParsedHerd>>,
 }
 
-impl FileState {
+impl ScannedFile {
     /// Whether this is a contract or feature with a valid text.
     pub(super) fn is_readable(&self) -> bool {
         self.role.grammar().is_some() && self.unreadable.is_none()
@@ -71,7 +71,7 @@ impl FileState {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Scanned {
+pub(super) struct ScanResult {
     /// New and changed contracts and features.
     pub(super) changed: Vec<Arc<str>>,
     /// Whether the cache on disk is outdated.
@@ -86,18 +86,18 @@ fn decode(path: &str, bytes: &[u8]) -> Result<Arc<str>, Box<Diagnostic>> {
     }
 }
 
-enum Content {
+enum ScannedContent {
     Same,
     Text([u8; 32], Arc<str>),
     Unreadable(Box<Diagnostic>),
 }
 
 /// `known` is the hash of the last content.
-fn content(tree: &dyn FileTree, entry: &Entry, known: Option<[u8; 32]>) -> Content {
+fn content(tree: &dyn FileTree, entry: &Entry, known: Option<[u8; 32]>) -> ScannedContent {
     if usize::try_from(entry.stat.size).is_ok_and(|size| size > syntax::MAX_BYTES) {
         // Checked before reading, so that a misplaced data file does not fill the memory.
         let size = usize::try_from(entry.stat.size).unwrap_or(usize::MAX);
-        return Content::Unreadable(Box::new(file_too_large(
+        return ScannedContent::Unreadable(Box::new(file_too_large(
             Place::file(entry.path.as_ref()),
             size,
         )));
@@ -105,7 +105,7 @@ fn content(tree: &dyn FileTree, entry: &Entry, known: Option<[u8; 32]>) -> Conte
     let bytes = match tree.read(&entry.path) {
         Ok(bytes) => bytes,
         Err(error) => {
-            return Content::Unreadable(Box::new(problems::unreadable_file(
+            return ScannedContent::Unreadable(Box::new(problems::unreadable_file(
                 &entry.path,
                 &error.to_string().to_lowercase(),
             )));
@@ -113,18 +113,18 @@ fn content(tree: &dyn FileTree, entry: &Entry, known: Option<[u8; 32]>) -> Conte
     };
     let hash = *blake3::hash(&bytes).as_bytes();
     if known == Some(hash) {
-        return Content::Same;
+        return ScannedContent::Same;
     }
     match decode(&entry.path, &bytes) {
-        Ok(text) => Content::Text(hash, text),
-        Err(problem) => Content::Unreadable(problem),
+        Ok(text) => ScannedContent::Text(hash, text),
+        Err(problem) => ScannedContent::Unreadable(problem),
     }
 }
 
 /// The key of the settings and the version of the engine with which the files were checked, and these files.
-type Cache = ((Digest, String), Vec<(Arc<str>, FileState)>);
+type CheckCache = ((ItemDigest, String), Vec<(Arc<str>, ScannedFile)>);
 
-fn load_cache(tree: &dyn FileTree, environment: &str) -> Option<Cache> {
+fn load_cache(tree: &dyn FileTree, environment: &str) -> Option<CheckCache> {
     // A linked directory may belong to something else.
     let folder = state::readable_path(tree.disk_root()?, "cache").ok()?;
     cache::load(&folder.join(cache::name(environment)))
@@ -183,7 +183,7 @@ impl Workspace {
             super::plugin::load(self.tree.as_ref(), &reading.manifest, lock.as_ref().ok());
         let environment = Arc::new(environment);
         let herds = Arc::clone(&self.settings.herds);
-        self.settings = Settings {
+        self.settings = WorkspaceSettings {
             text,
             lock,
             packages: Vec::new(),
@@ -196,8 +196,8 @@ impl Workspace {
     }
 
     /// Lists all files and reads those that may have changed.
-    pub(super) fn scan(&mut self) -> Result<Scanned, OpenError> {
-        let mut scanned = Scanned::default();
+    pub(super) fn scan(&mut self) -> Result<ScanResult, OpenError> {
+        let mut scanned = ScanResult::default();
         let scope = Scope::of(self.manifest());
         let (tree, environment) = (self.tree.as_ref(), self.environment_name.as_str());
         let needs_cache = !std::mem::replace(&mut self.cache_loaded, true);
@@ -223,7 +223,7 @@ impl Workspace {
             .iter()
             .filter(|entry| self.is_suspect(entry))
             .collect();
-        let contents: Vec<Content> = {
+        let contents: Vec<ScannedContent> = {
             let (tree, files) = (self.tree.as_ref(), &self.files);
             let known = |path: &Arc<str>| {
                 files
@@ -249,22 +249,22 @@ impl Workspace {
             let file = self
                 .files
                 .entry(Arc::clone(&entry.path))
-                .or_insert_with(|| FileState::empty(entry.role));
+                .or_insert_with(|| ScannedFile::empty(entry.role));
             scanned.worth_storing |=
                 trusted && entry.role.grammar().is_some() && file.stat != Some(entry.stat);
             file.stat = trusted.then_some(entry.stat);
             match content {
-                Content::Same => continue,
-                Content::Unreadable(problem) => {
+                ScannedContent::Same => continue,
+                ScannedContent::Unreadable(problem) => {
                     exports_changed |= !file.exports.is_empty();
                     let input = file.input;
-                    *file = FileState {
+                    *file = ScannedFile {
                         unreadable: Some(problem),
                         input,
-                        ..FileState::empty(entry.role)
+                        ..ScannedFile::empty(entry.role)
                     };
                 }
-                Content::Text(hash, text) => {
+                ScannedContent::Text(hash, text) => {
                     file.hash = hash;
                     file.unreadable = None;
                     match entry.role.grammar() {
@@ -328,8 +328,8 @@ impl Workspace {
     }
 
     fn collect_herds(&mut self) {
-        let mut herds = db::Herds::new();
-        for herd in self.files.values().filter_map(FileState::herd) {
+        let mut herds = db::HerdsByName::new();
+        for herd in self.files.values().filter_map(ScannedFile::herd) {
             herds
                 .entry(herd.name.clone())
                 .or_insert_with(|| Arc::new(herd.clone()));
@@ -363,7 +363,7 @@ impl Workspace {
             .into_par_iter()
             .map_with(self.db.clone(), |db, (path, input)| {
                 let summary = Arc::clone(db::summary(db, input));
-                let exports: Arc<[Export]> = exports(&summary).into();
+                let exports: Arc<[ExportedName]> = exports(&summary).into();
                 (path, summary, exports)
             })
             .collect();
@@ -384,7 +384,7 @@ impl Workspace {
     }
 
     /// The file in the database. Reads its text if no check needed it before. `None` for a file without a text.
-    pub(super) fn input(&mut self, path: &Arc<str>) -> Result<Option<File>, OpenError> {
+    pub(super) fn input(&mut self, path: &Arc<str>) -> Result<Option<FileInput>, OpenError> {
         let Some(file) = self.files.get_mut(path) else {
             return Ok(None);
         };
@@ -407,7 +407,7 @@ impl Workspace {
         let Some(root) = self.tree.disk_root() else {
             return meanwhile();
         };
-        let files: Vec<(&Arc<str>, &FileState)> = self
+        let files: Vec<(&Arc<str>, &ScannedFile)> = self
             .files
             .iter()
             .filter(|(_, file)| file.is_readable())

@@ -2,7 +2,7 @@
 //!
 //! An edit that does not change the summary does not re-run the checks of other files.
 
-use crate::ast::{ContractFile, FeatureFile, Scenario, Source};
+use crate::ast::{ContractFile, FeatureFile, ScenarioDef, SourceTag};
 use crate::check::{StepEntry, step_entry};
 use runi_model::contract::Contract;
 use runi_model::ir::ContractBinding;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Summary {
+pub struct FileSummary {
     pub contracts: Vec<Arc<ContractBinding>>,
     /// The signatures of the reusable steps.
     pub steps: Vec<Arc<StepEntry>>,
@@ -29,7 +29,7 @@ pub struct ScenarioHead {
     pub sinks: Vec<String>,
 }
 
-impl Summary {
+impl FileSummary {
     #[must_use]
     pub fn of_contracts(file: &ContractFile) -> Self {
         let binding = |contract: &Contract| {
@@ -59,11 +59,11 @@ impl Summary {
     }
 }
 
-fn head(scenario: &Scenario) -> ScenarioHead {
+fn head(scenario: &ScenarioDef) -> ScenarioHead {
     ScenarioHead {
         name: scenario.name.value.clone(),
         slug: slug(&scenario.name.value),
-        sources: scenario.sources.iter().map(Source::view).collect(),
+        sources: scenario.sources.iter().map(SourceTag::view).collect(),
         sinks: scenario.sink_names(),
     }
 }

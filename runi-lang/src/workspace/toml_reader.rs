@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub(super) type Value<'i> = Spanned<DeValue<'i>>;
+pub(super) type TomlValue<'i> = Spanned<DeValue<'i>>;
 
-pub(super) struct Reader<'p> {
+pub(super) struct TomlReader<'p> {
     path: &'p str,
     /// In the order of reading.
     pub(super) problems: Vec<Diagnostic>,
     broken: bool,
 }
 
-impl<'p> Reader<'p> {
+impl<'p> TomlReader<'p> {
     pub(super) fn new(path: &'p str) -> Self {
         Self {
             path,
@@ -113,7 +113,7 @@ impl<'p> Reader<'p> {
 
     pub(super) fn as_table<'t, 'i>(
         &mut self,
-        value: &'t Value<'i>,
+        value: &'t TomlValue<'i>,
         what: &str,
     ) -> Option<&'t DeTable<'i>> {
         self.or_wrong(value.get_ref().as_table(), value, what, "a table")
@@ -138,7 +138,7 @@ impl<'p> Reader<'p> {
         self.or_wrong(parse(text.get_ref()), &text, key, wanted)
     }
 
-    pub(super) fn as_string(&mut self, value: &Value<'_>, what: &str) -> Option<String> {
+    pub(super) fn as_string(&mut self, value: &TomlValue<'_>, what: &str) -> Option<String> {
         self.or_wrong(
             value.get_ref().as_str().map(str::to_owned),
             value,
@@ -156,7 +156,7 @@ impl<'p> Reader<'p> {
     /// The one of these levels that `value` names.
     pub(super) fn level<T>(
         &mut self,
-        value: &Value<'_>,
+        value: &TomlValue<'_>,
         what: &str,
         [deny, warn, allow]: [T; 3],
     ) -> Option<T> {

@@ -4,12 +4,12 @@
 
 use super::directory::join;
 use super::files::{FileTree, Scope, leaves_workspace};
-use super::index::Space;
+use super::index::ExportNamespace;
 use super::links::DiskLinks;
 use super::manifest;
 use super::{Environment, Workspace};
 use crate::check::{
-    Requirement, RequirementKind, ScenarioFacts, check_across_scenarios, check_ends,
+    RequirementKind, RunRequirement, ScenarioFacts, check_across_scenarios, check_ends,
 };
 use globset::GlobSet;
 use runi_model::diagnostic::{Diagnostic, Place};
@@ -83,9 +83,13 @@ impl Workspace {
                 .split_once('/')
                 .map_or(&*export.item, |(_, name)| name);
             found.push(match clash.space {
-                Space::Contract => problems::duplicate_contract(place, &export.name, first),
-                Space::Step => problems::duplicate_step(place, shown, first),
-                Space::Scenario => problems::duplicate_scenario(place, shown, &export.name, first),
+                ExportNamespace::Contract => {
+                    problems::duplicate_contract(place, &export.name, first)
+                }
+                ExportNamespace::Step => problems::duplicate_step(place, shown, first),
+                ExportNamespace::Scenario => {
+                    problems::duplicate_scenario(place, shown, &export.name, first)
+                }
             });
         }
     }
@@ -120,7 +124,7 @@ impl Workspace {
         for file in self.files.values().filter(|file| {
             file.exports
                 .iter()
-                .any(|export| export.space == Space::Scenario)
+                .any(|export| export.space == ExportNamespace::Scenario)
         }) {
             for scenario in &file.summary.get().scenarios {
                 for (names, all) in [
@@ -165,7 +169,7 @@ impl Workspace {
             .flat_map(|(_, facts)| facts.outputs())
             .map(trim_path)
             .collect();
-        let mut disk = Disk {
+        let mut disk = ExistenceCache {
             tree: self.tree.as_ref(),
             environment: self.environment(),
             written,
@@ -234,7 +238,7 @@ const SUGGESTIONS: usize = 50;
 const MAX_DIRECTORIES: usize = 10_000;
 
 /// Checks whether paths and secrets exist, and caches the results.
-struct Disk<'w> {
+struct ExistenceCache<'w> {
     tree: &'w dyn FileTree,
     environment: &'w Environment,
     /// Paths that a sink writes. They need not exist yet.
@@ -261,8 +265,8 @@ fn fits(text: &str, path: &str) -> bool {
             .is_ok_and(|pattern| pattern.compile_matcher().is_match(path))
 }
 
-impl<'w> Disk<'w> {
-    fn has(&mut self, requirement: &'w Requirement) -> bool {
+impl<'w> ExistenceCache<'w> {
+    fn has(&mut self, requirement: &'w RunRequirement) -> bool {
         let key = (requirement.kind, requirement.value.as_str());
         if let Some(known) = self.known.get(&key) {
             return *known;
@@ -395,7 +399,7 @@ impl<'w> Disk<'w> {
                 .any(|path| self.any_match(path, glob, depth - 1, left))
     }
 
-    fn problem(&mut self, requirement: &Requirement, place: Place) -> Diagnostic {
+    fn problem(&mut self, requirement: &RunRequirement, place: Place) -> Diagnostic {
         let value = trim_path(&requirement.value);
         match requirement.kind {
             RequirementKind::Secret => {

@@ -1,6 +1,6 @@
 //! The files of a workspace on disk. Nothing outside of it is read, because its author may not be trusted.
 
-use super::directory::{Directory, File, Listing, join};
+use super::directory::{DirectoryFile, DirectoryListing, WorkspaceDirectory, join};
 use super::files::{Entry, FileTree, MAX_DEPTH, Scope, Stat, leaves_workspace};
 use super::ignored;
 use crate::syntax::MAX_BYTES;
@@ -53,7 +53,7 @@ impl FileTree for WorkingCopy {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
         lock(&self.refused).clear();
         lock(&self.misplaced).clear();
-        let workspace = Directory::open(&self.root)?;
+        let workspace = WorkspaceDirectory::open(&self.root)?;
         for name in ignored::FILES {
             if let Err(error) = read_file(&self.root, name, ignored::MAX_BYTES)
                 && error.kind() != io::ErrorKind::NotFound
@@ -140,7 +140,7 @@ impl WorkingCopy {
     /// The files of the workspace in a directory, whose path relative to the workspace is `path`.
     fn list_directory(
         &self,
-        directory: &Directory,
+        directory: &WorkspaceDirectory,
         path: &str,
         depth: usize,
         scope: &Scope,
@@ -165,8 +165,8 @@ impl WorkingCopy {
 
     fn entry(
         &self,
-        listing: &Listing,
-        file: &File,
+        listing: &DirectoryListing,
+        file: &DirectoryFile,
         path: String,
         scope: &Scope,
     ) -> io::Result<Option<Entry>> {

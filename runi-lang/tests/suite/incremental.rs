@@ -1,7 +1,7 @@
 //! An edit re-runs only the checks that it affects. The tests count queries and do not measure time.
 
 use crate::support::{contract, copy, engine};
-use runi_lang::workspace::{MemoryTree, Stats, Workspace};
+use runi_lang::workspace::{CheckStats, MemoryTree, Workspace};
 use std::sync::Arc;
 
 const CONTRACTS: usize = 100;
@@ -49,7 +49,7 @@ fn steps(body: &str, more: &str) -> String {
     )
 }
 
-fn ran(stats: Stats) -> (usize, usize, usize) {
+fn ran(stats: CheckStats) -> (usize, usize, usize) {
     (stats.parsed, stats.summarised, stats.checked)
 }
 

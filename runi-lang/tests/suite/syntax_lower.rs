@@ -1,6 +1,6 @@
 //! The models and diagnostics of single constructs.
 
-use runi_lang::ast::{Action, FeatureFile, NarrationWord, ParamType, SinkRoute};
+use runi_lang::ast::{FeatureFile, NarrationWord, ParamType, SinkRoute, StepAction};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse};
 use runi_model::contract::{Contract, Duplicates, History, Mask, OnFail};
@@ -193,7 +193,8 @@ fn every_action_lowers() {
         let file = lowered(&format!("Step: S\n  @do {text}\n"));
         file.steps[0].body.actions[0].action.clone()
     };
-    let Action::Assign(parts) = action("a = f(x, y), \"b c\" = case when a = 1 then 2 end") else {
+    let StepAction::Assign(parts) = action("a = f(x, y), \"b c\" = case when a = 1 then 2 end")
+    else {
         panic!("assign")
     };
     assert_eq!(
@@ -204,19 +205,19 @@ fn every_action_lowers() {
         [("a", "f(x, y)"), ("b c", "case when a = 1 then 2 end")]
     );
     assert!(
-        matches!(action("rename a to b, c to d"), Action::Rename(pairs) if pairs.len() == 2 && pairs[1].1.value == "d")
+        matches!(action("rename a to b, c to d"), StepAction::Rename(pairs) if pairs.len() == 2 && pairs[1].1.value == "d")
     );
-    assert!(matches!(action("drop a, b"), Action::DropColumns(names) if names.len() == 2));
-    assert!(matches!(action("keep a"), Action::KeepColumns(names) if names.len() == 1));
+    assert!(matches!(action("drop a, b"), StepAction::DropColumns(names) if names.len() == 2));
+    assert!(matches!(action("keep a"), StepAction::KeepColumns(names) if names.len() == 1));
     assert!(
-        matches!(action("drop where a > 1, 2"), Action::DropWhere(sql) if sql.text == "a > 1, 2")
+        matches!(action("drop where a > 1, 2"), StepAction::DropWhere(sql) if sql.text == "a > 1, 2")
     );
-    assert!(matches!(action("keep where a"), Action::KeepWhere(_)));
+    assert!(matches!(action("keep where a"), StepAction::KeepWhere(_)));
     assert!(matches!(
         action("WITH x as (\n\nselect 1\n) select * from x"),
-        Action::Query(_)
+        StepAction::Query(_)
     ));
-    assert!(matches!(action("drop = 1"), Action::Assign(_)));
+    assert!(matches!(action("drop = 1"), StepAction::Assign(_)));
 }
 
 #[test]
@@ -355,7 +356,7 @@ fn examples_of_scenarios_have_named_tables() {
         "Scenario: a\n  Examples: one with n=1\n    Given trades\n      | a | b |\n      | 1 | \"x | \\\"y\\\"\" |\n    And rows of `other`\n      | c |\n      | |\n    Then \"silver.trades\"\n      | a |\n      | null |\n    And invalid\n      | a |\n  Then more prose\n",
     );
     let example = &file.scenarios[0].examples[0];
-    let names = |tables: &[runi_lang::ast::Table]| {
+    let names = |tables: &[runi_lang::ast::ExampleTable]| {
         tables
             .iter()
             .map(|table| table.name.as_ref().unwrap().value.clone())

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Written", into = "Written")]
+#[serde(from = "SerializedWriteMode", into = "SerializedWriteMode")]
 pub enum WriteMode {
     /// Keeps them.
     Append,
@@ -66,7 +66,7 @@ impl WriteMode {
 
 /// The mode as it is written. Earlier versions only knew `append`.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct SerializedWriteMode {
     append: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     history: bool,
@@ -78,15 +78,15 @@ struct Written {
     order: Option<String>,
 }
 
-impl From<Written> for WriteMode {
+impl From<SerializedWriteMode> for WriteMode {
     fn from(
-        Written {
+        SerializedWriteMode {
             append,
             history,
             by,
             delete,
             order,
-        }: Written,
+        }: SerializedWriteMode,
     ) -> Self {
         match (append, history) {
             (true, _) => Self::Append,
@@ -96,7 +96,7 @@ impl From<Written> for WriteMode {
     }
 }
 
-impl From<WriteMode> for Written {
+impl From<WriteMode> for SerializedWriteMode {
     fn from(mode: WriteMode) -> Self {
         let (append, history) = (
             mode == WriteMode::Append,

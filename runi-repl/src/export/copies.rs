@@ -1,8 +1,8 @@
 //! Copies the sources and steps that lead to tables of the catalog into the text of a new scenario.
 
-use crate::catalog::{Catalog, Entry, ancestors, source_contract, view};
+use crate::catalog::{Catalog, CatalogTable, ancestors, source_contract, view};
 use crate::error::Error;
-use runi_lang::ast::{Arg, ArgValue, FeatureFile, Scenario, StepUse};
+use runi_lang::ast::{ArgValue, FeatureFile, ScenarioDef, StepUse, TagArg};
 use runi_lang::syntax::write;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::Contract;
@@ -59,7 +59,7 @@ const KEYWORDS: &[&str] = &[
 
 /// The parts of the new scenario.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
+pub(super) struct ScenarioParts {
     /// Tags above `Scenario:`.
     pub above: Vec<String>,
     /// Tags of the scenario, such as `@window`.
@@ -73,7 +73,7 @@ pub(super) struct Copies {
     pub bindings: Vec<(&'static str, String, String)>,
 }
 
-fn argument(arg: &Arg) -> String {
+fn argument(arg: &TagArg) -> String {
     let value = match &arg.value.value {
         ArgValue::Text(text) => write::text(text).unwrap_or_default(),
         ArgValue::Word(word) => word.clone(),
@@ -83,7 +83,7 @@ fn argument(arg: &Arg) -> String {
         .map_or_else(|| value.clone(), |name| format!("{}={value}", name.value))
 }
 
-fn is_one_of(arg: &Arg, names: &[&str]) -> bool {
+fn is_one_of(arg: &TagArg, names: &[&str]) -> bool {
     arg.name
         .as_ref()
         .is_some_and(|name| names.contains(&name.value.as_str()))
@@ -139,12 +139,12 @@ fn body(text: &str, step: &StepUse) -> String {
     body.trim_end().to_owned()
 }
 
-impl Copies {
+impl ScenarioParts {
     /// Adds what leads to a table. `prefix` starts the names of new contracts.
     pub(super) fn add(
         &mut self,
         name: &str,
-        entry: &Entry,
+        entry: &CatalogTable,
         catalog: &Catalog,
         origin: &Workspace,
         prefix: &str,
@@ -285,7 +285,7 @@ impl Copies {
     fn step(
         step: &StepUse,
         (pipeline, node): (&Pipeline, &Node),
-        (file, scenario): (&FeatureFile, &Scenario),
+        (file, scenario): (&FeatureFile, &ScenarioDef),
         text: &str,
     ) -> String {
         let version = step

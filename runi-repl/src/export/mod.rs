@@ -5,13 +5,13 @@
 mod copies;
 mod overlay;
 
-use crate::chain::{Plan, Step, engine, pruned};
+use crate::chain::{ChainPlan, ChainStep, engine, pruned};
 use crate::error::Error;
-use crate::rows::{self, Stop, Wanted};
-use crate::select::{Order, Select};
-use crate::session::{Note, Output, Reply, Session, invalid};
-use copies::Copies;
-use overlay::Overlay;
+use crate::rows::{self, RowRequest, StopCondition};
+use crate::select::{SelectBuilder, SelectOrder};
+use crate::session::{Note, Output, ReplReply, Session, invalid};
+use copies::ScenarioParts;
+use overlay::ExportOverlay;
 use runi_engine::error::{Blame, EngineError};
 use runi_engine::run::RunOptions;
 use runi_lang::syntax::{FileKind, fmt, write};
@@ -51,16 +51,16 @@ pub trait Host {
     fn options(&self, workspace: &Workspace, root: &Path) -> RunOptions;
 }
 
-type Files = BTreeMap<String, String>;
+type ExportFiles = BTreeMap<String, String>;
 
 /// The names of the new items.
-struct Names {
+struct ExportNames {
     file: String,
     title: String,
     contract: String,
 }
 
-impl Names {
+impl ExportNames {
     fn new(name: &str) -> Result<Self, Error> {
         let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
             && name
@@ -92,16 +92,16 @@ impl Session {
         &self,
         name: &str,
         host: &dyn Host,
-        stop: Stop<'_>,
-    ) -> Result<Reply, Error> {
-        let (names, catalog) = (Names::new(name)?, &self.chain.catalog);
+        stop: StopCondition<'_>,
+    ) -> Result<ReplReply, Error> {
+        let (names, catalog) = (ExportNames::new(name)?, &self.chain.catalog);
         let (mut chain, select) = (self.chain.clone(), &self.current()?.0);
         // The sink reads the last step.
         let plan =
             match chain.steps.iter().any(|step| step.name == select.from) && !select.is_changed {
                 true => chain.plan(select)?,
                 false => chain.push(
-                    &Select {
+                    &SelectBuilder {
                         is_changed: true,
                         ..select.clone()
                     },
@@ -115,7 +115,7 @@ impl Session {
         let root = host.root()?;
         let exists = |path: &str| root.join(path).symlink_metadata().is_ok();
         let is_new = !exists(MANIFEST);
-        let inferred: Option<Files> = host
+        let inferred: Option<ExportFiles> = host
             .inferred(&root)?
             .map(|files| files.into_iter().collect());
         let mut origin = match &inferred {
@@ -129,7 +129,7 @@ impl Session {
                 "a scenario needs a source, but this result reads no table",
             ));
         }
-        let mut copies = Copies::default();
+        let mut copies = ScenarioParts::default();
         for (name, entry) in tables {
             copies.add(name, entry, catalog, &origin, &names.contract)?;
         }
@@ -147,8 +147,8 @@ impl Session {
             directory(&manifest.features, ".dsl")?,
             names.file
         );
-        let mut files = Files::from([(feature_path, feature(&names, &copies, &steps))]);
-        let mut shared = Files::new();
+        let mut files = ExportFiles::from([(feature_path, feature(&names, &copies, &steps))]);
+        let mut shared = ExportFiles::new();
         for (path, text) in inferred.iter().flatten() {
             let is_used = |view: &&str| copies.sources.iter().any(|(name, _)| name == view);
             if let Some(view) = path
@@ -189,7 +189,7 @@ impl Session {
                 contract_path.clone(),
                 contract(&names, &plan.node, texts, &copies)?,
             );
-            let tree = Arc::new(Overlay {
+            let tree = Arc::new(ExportOverlay {
                 disk: WorkingCopy::new(&root),
                 new: MemoryTree::new(files.clone()),
             });
@@ -266,7 +266,7 @@ impl Session {
                 "the sink masks {masked}; `{contract_path}` can choose other masks"
             )));
         }
-        if select.limit.is_some() && select.order == Order::None {
+        if select.limit.is_some() && select.order == SelectOrder::None {
             notes.push(Note::Warning(
                 "on several cores, a run can take other rows; `sort` prevents this".to_owned(),
             ));
@@ -282,7 +282,7 @@ impl Session {
             notes.push(Note::Warning(format!("`[env.{name}]` has other places for these tables, which the new scenario does not get")));
         }
         notes.push(Note::Help(format!("run `runi run {}`", slug(&names.title))));
-        Ok(Reply {
+        Ok(ReplReply {
             output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()),
             notes,
         })
@@ -291,10 +291,10 @@ impl Session {
     /// Runs both over all rows, and returns their number and the run of the scenario if they are the same.
     fn compare(
         &self,
-        plan: &Plan,
+        plan: &ChainPlan,
         mut exported: Pipeline,
         options: &RunOptions,
-        stop: Stop<'_>,
+        stop: StopCondition<'_>,
     ) -> Result<(usize, RunRecord), Error> {
         let catalog = &self.chain.catalog;
         let mut intervals = catalog.pipelines.iter().filter(|pipeline| {
@@ -315,8 +315,8 @@ impl Session {
             .node
             .sensitive
             .extend(plan.node.sensitive.iter().cloned());
-        let (ours, _) = rows::find(plan, Wanted::Digest, &catalog.options, stop)?;
-        let (theirs, record) = rows::find(&theirs, Wanted::Digest, options, stop)?;
+        let (ours, _) = rows::find(plan, RowRequest::Digest, &catalog.options, stop)?;
+        let (theirs, record) = rows::find(&theirs, RowRequest::Digest, options, stop)?;
         if (ours.count, ours.digest, &ours.rows.table.columns)
             != (theirs.count, theirs.digest, &theirs.rows.table.columns)
         {
@@ -359,7 +359,7 @@ fn without_sources(manifest: &str) -> String {
 }
 
 /// The lines of `Runi.toml` that let the new scenario read the same places as the old ones.
-fn settings(environment: &Environment, copies: &Copies, slug: &str) -> String {
+fn settings(environment: &Environment, copies: &ScenarioParts, slug: &str) -> String {
     let mut found = BTreeMap::new();
     for (table, key, name) in &copies.bindings {
         if let Some(rebind) = if *table == "sinks" {
@@ -388,8 +388,8 @@ fn settings(environment: &Environment, copies: &Copies, slug: &str) -> String {
     text
 }
 
-fn feature(names: &Names, copies: &Copies, steps: &[&Step]) -> String {
-    let Names {
+fn feature(names: &ExportNames, copies: &ScenarioParts, steps: &[&ChainStep]) -> String {
+    let ExportNames {
         file,
         title,
         contract,
@@ -420,7 +420,12 @@ fn feature(names: &Names, copies: &Copies, steps: &[&Step]) -> String {
 }
 
 /// The contract of the result. Sensitive texts get the mask `texts`, and other sensitive columns become null.
-fn contract(names: &Names, node: &Node, texts: Mask, copies: &Copies) -> Result<String, Error> {
+fn contract(
+    names: &ExportNames,
+    node: &Node,
+    texts: Mask,
+    copies: &ScenarioParts,
+) -> Result<String, Error> {
     let mut contract = Contract::new(&names.contract);
     for column in &node.schema.columns {
         let mut field = Field::new(&column.name, column.ty.clone());
@@ -446,7 +451,7 @@ fn contract(names: &Names, node: &Node, texts: Mask, copies: &Copies) -> Result<
 fn compile(
     mut workspace: Workspace,
     slug: &str,
-    files: &Files,
+    files: &ExportFiles,
 ) -> Result<(Workspace, Pipeline), Error> {
     let report = workspace.check(engine)?;
     let runnable = workspace
@@ -468,7 +473,7 @@ fn compile(
 }
 
 /// Writes all files, or none of them.
-fn write_new(root: &Path, files: &Files) -> Result<(), Error> {
+fn write_new(root: &Path, files: &ExportFiles) -> Result<(), Error> {
     let mut written = Vec::new();
     for (name, text) in files {
         let mut write = || {

@@ -6,12 +6,12 @@ use std::io;
 
 /// It has no directory for a cache, so a check of it writes nothing.
 #[derive(Debug)]
-pub(super) struct Overlay {
+pub(super) struct ExportOverlay {
     pub disk: WorkingCopy,
     pub new: MemoryTree,
 }
 
-impl FileTree for Overlay {
+impl FileTree for ExportOverlay {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
         let mut entries = [self.disk.list(scope)?, self.new.list(scope)?].concat();
         entries.sort_by(|a, b| a.path.cmp(&b.path));

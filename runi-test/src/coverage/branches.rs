@@ -20,7 +20,7 @@ const JOINS: [&str; 10] = [
     "join", "inner", "left", "right", "full", "outer", "semi", "anti", "cross", "natural",
 ];
 
-pub(super) struct Case {
+pub(super) struct CaseExpression {
     /// The offset and the text of each `when …`, and of `else`.
     pub(super) branches: Vec<(usize, String)>,
     /// An expression for the index of the branch. It is null if an outer `case` or the `filter` of an aggregate leaves the row out.
@@ -30,8 +30,8 @@ pub(super) struct Case {
 }
 
 /// The `case` expressions of a valid expression or `select`.
-pub(super) fn find(sql: &str) -> Vec<Case> {
-    let Some(text) = Text::new(sql) else {
+pub(super) fn find(sql: &str) -> Vec<CaseExpression> {
+    let Some(text) = BranchScanner::new(sql) else {
         return Vec::new();
     };
     (0..text.tokens.len())
@@ -40,7 +40,7 @@ pub(super) fn find(sql: &str) -> Vec<Case> {
         .collect()
 }
 
-struct Token {
+struct BranchToken {
     /// A keyword in lower case, or `(`, `)`, `,` or `*`. Empty for other tokens.
     word: String,
     start: usize,
@@ -48,19 +48,19 @@ struct Token {
     parent: Option<usize>,
 }
 
-struct Text<'t> {
+struct BranchScanner<'t> {
     sql: &'t str,
-    tokens: Vec<Token>,
+    tokens: Vec<BranchToken>,
 }
 
-impl<'t> Text<'t> {
+impl<'t> BranchScanner<'t> {
     fn new(sql: &'t str) -> Option<Self> {
         let found = Tokenizer::new(&GenericDialect, sql)
             .tokenize_with_location()
             .ok()?;
         let mut characters = sql.char_indices().peekable();
         let mut here = Location { line: 1, column: 1 };
-        let (mut tokens, mut open, mut is_name) = (Vec::<Token>::new(), Vec::new(), false);
+        let (mut tokens, mut open, mut is_name) = (Vec::<BranchToken>::new(), Vec::new(), false);
         for token in found
             .iter()
             .filter(|token| !matches!(token.token, SqlToken::Whitespace(_)))
@@ -101,7 +101,7 @@ impl<'t> Text<'t> {
                 (")", Some("(")) | ("end", Some("case")) => open.truncate(open.len() - 1),
                 _ => {}
             }
-            tokens.push(Token {
+            tokens.push(BranchToken {
                 word,
                 start: characters.peek()?.0,
                 parent,
@@ -172,7 +172,7 @@ impl<'t> Text<'t> {
         sql
     }
 
-    fn case(&self, case: usize) -> Option<Case> {
+    fn case(&self, case: usize) -> Option<CaseExpression> {
         let parts = self.parts(case);
         let branch = |arm: &[usize]| match *arm {
             [when, then] if self.word(when) == "when" => {
@@ -216,7 +216,7 @@ impl<'t> Text<'t> {
         } else {
             self.queries(at, &taken).unwrap_or_default()
         };
-        Some(Case {
+        Some(CaseExpression {
             branches,
             taken,
             queries,

@@ -1,7 +1,7 @@
 //! Lists the rules, their branches, and the `enum` values of the contracts that a pipeline applies.
 
 use super::branches;
-use super::plan::{Counter, Plan, branch_items, conditions};
+use super::plan::{CoverageCounter, CoveragePlan, branch_items, conditions};
 use super::{Item, Kind};
 use crate::mutants::without_comments;
 use crate::rules::tag_item;
@@ -9,8 +9,8 @@ use crate::suite::Suite;
 use runi_engine::error::EngineError;
 use runi_engine::rules::{ContractRules, RuleInfo};
 use runi_engine::source::contract_schema;
-use runi_lang::ast::Sql;
-use runi_lang::check::Lookup;
+use runi_lang::ast::SpannedSql;
+use runi_lang::check::WorkspaceLookup;
 use runi_lang::lower::read_model;
 use runi_lang::syntax::{FileKind, parse};
 use runi_model::contract::{Contract, OnFail, Rule};
@@ -20,7 +20,7 @@ use runi_model::types::DataType;
 
 /// A place where a contract is applied.
 #[derive(Clone, Copy)]
-struct Use<'p> {
+struct ContractApplication<'p> {
     contract: &'p Contract,
     /// The node whose rows are checked.
     node: &'p Node,
@@ -28,11 +28,11 @@ struct Use<'p> {
     is_source: bool,
 }
 
-impl Plan {
+impl CoveragePlan {
     pub(super) fn contracts(
         &mut self,
         suite: &Suite<'_>,
-        lookup: &dyn Lookup,
+        lookup: &dyn WorkspaceLookup,
         pipeline: &Pipeline,
     ) {
         let mut uses = Vec::new();
@@ -43,7 +43,7 @@ impl Plan {
                 uses.extend(binding.map(|binding| {
                     (
                         node.name.clone(),
-                        Use {
+                        ContractApplication {
                             contract: &binding.contract,
                             node,
                             sink: None,
@@ -55,7 +55,7 @@ impl Plan {
             if let Some(binding) = &node.contract {
                 uses.push((
                     format!("{}:contract", node.name),
-                    Use {
+                    ContractApplication {
                         contract: &binding.contract,
                         node,
                         sink: None,
@@ -70,7 +70,7 @@ impl Plan {
             {
                 uses.push((
                     format!("sink:{}", sink.name),
-                    Use {
+                    ContractApplication {
                         contract: &binding.contract,
                         node,
                         sink: Some(sink),
@@ -110,7 +110,7 @@ impl Plan {
                 .into_iter()
                 .filter(|(rule, _)| can_break(rule, *used, &sources))
             {
-                let counter = Counter::Rule {
+                let counter = CoverageCounter::Rule {
                     stage: stage.clone(),
                     rule: rule.name(),
                     title: rule.title.clone(),
@@ -127,7 +127,7 @@ impl Plan {
                     stage,
                     &path,
                     name,
-                    &Sql {
+                    &SpannedSql {
                         text: without_comments(&parse(&text, FileKind::Contract), &text, range),
                         range,
                     },
@@ -151,7 +151,7 @@ impl Plan {
     }
 
     /// Counts the rows that a `@rule` sees by their branches.
-    fn branches(&mut self, stage: &str, path: &str, contract: &str, sql: &Sql) {
+    fn branches(&mut self, stage: &str, path: &str, contract: &str, sql: &SpannedSql) {
         for case in branches::find(&sql.text) {
             for (item, condition) in branch_items(path, contract, sql, &case)
                 .into_iter()
@@ -160,7 +160,7 @@ impl Plan {
                 let title = format!("#branch{}", item.offset);
                 self.counters.push((
                     item,
-                    Counter::Rule {
+                    CoverageCounter::Rule {
                         stage: stage.to_owned(),
                         rule: format!("rule:{title}"),
                         title: title.clone(),
@@ -182,14 +182,14 @@ impl Plan {
     }
 
     /// Counts the valid rows by their value in a column.
-    fn values(&mut self, used: Use<'_>, column: &str, items: Vec<Item>) {
+    fn values(&mut self, used: ContractApplication<'_>, column: &str, items: Vec<Item>) {
         if let Some(sink) = used.sink {
             if sink
                 .columns
                 .iter()
                 .any(|written| written.name == column && written.mask.is_none())
             {
-                let written = |item: &Item| Counter::Written {
+                let written = |item: &Item| CoverageCounter::Written {
                     sink: sink.name.clone(),
                     column: column.to_owned(),
                     value: item.outcome.clone(),
@@ -270,7 +270,7 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
 }
 
 /// Whether a row of a test that passes may break the rule here. `sources` are the contracts of all sources.
-fn can_break(rule: &RuleInfo, used: Use<'_>, sources: &[&str]) -> bool {
+fn can_break(rule: &RuleInfo, used: ContractApplication<'_>, sources: &[&str]) -> bool {
     let name = rule.columns.first().map_or("", String::as_str);
     let ty = used.contract.field(name).map(|field| &field.ty);
     // The schema of a step already has what its contract proves, but that of a sink's input has not.

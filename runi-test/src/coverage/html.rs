@@ -1,6 +1,6 @@
 //! Coverage as one page that needs no other file and no script.
 
-use super::{Coverage, Item, Share};
+use super::{Coverage, CoverageRatio, Item};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use runi_lang::workspace::Workspace;
 use runi_model::text::plural;
@@ -32,7 +32,7 @@ impl Coverage {
                     table { @for (kind, share) in self.kinds() { tr { th scope="row" { (kind.as_str()) } (cells(share)) } } }
                     table {
                         @for (number, (path, items)) in self.files().enumerate() {
-                            tr { th scope="row" { a href={ "#file-" (number) } { (path) } } (cells(Share::of(items))) }
+                            tr { th scope="row" { a href={ "#file-" (number) } { (path) } } (cells(CoverageRatio::of(items))) }
                         }
                     }
                     @for item in &self.unmeasured { p { (item.path) ":" (item.line) ": it is unknown whether a row " (item.event()) } }
@@ -48,7 +48,7 @@ impl Coverage {
     }
 }
 
-fn cells(share: Share) -> Markup {
+fn cells(share: CoverageRatio) -> Markup {
     html! { td { meter max=(share.total) value=(share.covered) {} } td { (share.to_string()) } }
 }
 
@@ -59,10 +59,10 @@ fn source(text: &str, items: &[Item]) -> Markup {
                 ..items.partition_point(|item| item.line <= number),
         );
         let here = here.unwrap_or_default();
-        let class = match Share::of(here) {
-            Share { total: 0, .. } => None,
-            Share { covered: 0, .. } => Some("none"),
-            Share { covered, total } => Some(if covered == total { "all" } else { "some" }),
+        let class = match CoverageRatio::of(here) {
+            CoverageRatio { total: 0, .. } => None,
+            CoverageRatio { covered: 0, .. } => Some("none"),
+            CoverageRatio { covered, total } => Some(if covered == total { "all" } else { "some" }),
         };
         html! {
             tr class=[class] {

@@ -12,14 +12,14 @@ mod render;
 mod sight;
 
 use crate::capture::capture;
-use crate::case::Case;
+use crate::case::TestCase;
 use crate::parallel;
 use crate::suite::{Definition, Selection, Suite, Test};
-use plan::Plan;
+use plan::CoveragePlan;
 use runi_lang::workspace::manifest::PACKAGES;
 use runi_model::diagnostic::render::LineIndex;
 use serde::Serialize;
-use sight::Sight;
+use sight::TestVisibility;
 use std::collections::BTreeMap;
 
 /// What has to happen so that an item is covered.
@@ -120,12 +120,12 @@ impl Item {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Share {
+pub struct CoverageRatio {
     pub covered: usize,
     pub total: usize,
 }
 
-impl Share {
+impl CoverageRatio {
     fn of<'i>(items: impl IntoIterator<Item = &'i Item>) -> Self {
         let add = |share: Self, item: &Item| Self {
             covered: share.covered + usize::from(item.rows > 0),
@@ -152,7 +152,7 @@ impl Share {
 
 /// A test that has passed, but does not count, or only for some kinds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Uncounted {
+pub struct UncountedTest {
     pub test: String,
     pub reason: String,
 }
@@ -163,7 +163,7 @@ pub struct Coverage {
     pub items: Vec<Item>,
     /// Branches whose rows cannot be counted. They are no part of any share.
     pub unmeasured: Vec<Item>,
-    pub uncounted: Vec<Uncounted>,
+    pub uncounted: Vec<UncountedTest>,
     /// `None` if all selected tests have run.
     pub partial: Option<Partial>,
 }
@@ -193,13 +193,13 @@ impl Coverage {
                 .steps
                 .iter()
                 .filter(|step| selection.has_step(&step.name.value));
-            plans.extend(steps.map(|step| Plan::of_step(suite, path, step, None)));
+            plans.extend(steps.map(|step| CoveragePlan::of_step(suite, path, step, None)));
         }
         let pipelines = suite
             .pipelines
             .iter()
             .filter(|pipeline| selection.has_scenario(&pipeline.slug));
-        plans.extend(pipelines.map(|pipeline| Plan::of_scenario(suite, &lookup, pipeline)));
+        plans.extend(pipelines.map(|pipeline| CoveragePlan::of_scenario(suite, &lookup, pipeline)));
 
         let jobs = tests.iter().map(|test| {
             let case = suite.case(test)?;
@@ -211,25 +211,25 @@ impl Coverage {
                 ));
             }
             let mut plan = match &test.definition {
-                Definition::StepExample(step, _) => Plan::of_step(suite, &test.path, step, Some(&case.pipeline)),
-                _ => Plan::of_scenario(suite, &lookup, &case.pipeline),
+                Definition::StepExample(step, _) => CoveragePlan::of_step(suite, &test.path, step, Some(&case.pipeline)),
+                _ => CoveragePlan::of_scenario(suite, &lookup, &case.pipeline),
             };
-            plan.counters.retain(|(item, counter)| Sight::of(&test.definition).covers(&case.pipeline, item, counter));
+            plan.counters.retain(|(item, counter)| TestVisibility::of(&test.definition).covers(&case.pipeline, item, counter));
             Ok((case, plan))
         });
-        let counted = parallel::map(jobs, |job: Result<(Case, Plan), String>| {
+        let counted = parallel::map(jobs, |job: Result<(TestCase, CoveragePlan), String>| {
             job.and_then(|(case, plan)| count(&case, plan))
         });
 
-        let mut found: BTreeMap<Item, Tally> = plans
+        let mut found: BTreeMap<Item, ItemTally> = plans
             .into_iter()
             .flat_map(|plan| plan.counters)
-            .map(|(item, _)| (item, Tally::default()))
+            .map(|(item, _)| (item, ItemTally::default()))
             .collect();
         let mut coverage = Self::default();
         for (test, counted) in tests.iter().zip(counted) {
             match counted {
-                Err(reason) => coverage.uncounted.push(Uncounted {
+                Err(reason) => coverage.uncounted.push(UncountedTest {
                     test: test.name.clone(),
                     reason,
                 }),
@@ -239,16 +239,18 @@ impl Coverage {
                         .for_each(|(item, rows)| found.entry(item).or_default().add(rows));
                     coverage
                         .uncounted
-                        .extend(Sight::of(&test.definition).limit().map(|reason| Uncounted {
-                            test: test.name.clone(),
-                            reason,
+                        .extend(TestVisibility::of(&test.definition).limit().map(|reason| {
+                            UncountedTest {
+                                test: test.name.clone(),
+                                reason,
+                            }
                         }));
                 }
             }
         }
         // The authors of a package test it.
         found.retain(|item, _| !item.path.starts_with(&format!("{PACKAGES}/")));
-        let found: Vec<(Item, Tally)> = found.into_iter().collect();
+        let found: Vec<(Item, ItemTally)> = found.into_iter().collect();
         for file in found.chunk_by(|a, b| a.0.path == b.0.path) {
             let text = file
                 .first()
@@ -278,8 +280,8 @@ impl Coverage {
 
     /// The share of one kind, or of all items.
     #[must_use]
-    pub fn share(&self, kind: Option<Kind>) -> Share {
-        Share::of(
+    pub fn share(&self, kind: Option<Kind>) -> CoverageRatio {
+        CoverageRatio::of(
             self.items
                 .iter()
                 .filter(|item| kind.is_none_or(|kind| item.kind == kind)),
@@ -287,7 +289,7 @@ impl Coverage {
     }
 
     /// The kinds that have items.
-    fn kinds(&self) -> impl Iterator<Item = (Kind, Share)> {
+    fn kinds(&self) -> impl Iterator<Item = (Kind, CoverageRatio)> {
         Kind::ALL
             .into_iter()
             .map(|kind| (kind, self.share(Some(kind))))
@@ -304,14 +306,14 @@ impl Coverage {
 
 /// What all tests and all uses of a step have found for one item.
 #[derive(Default)]
-struct Tally {
+struct ItemTally {
     /// `None` if no test has counted them.
     rows: Option<u64>,
     /// Whether they could not be counted somewhere.
     has_failed: bool,
 }
 
-impl Tally {
+impl ItemTally {
     fn add(&mut self, rows: Option<u64>) {
         match rows {
             Some(rows) => *self.rows.get_or_insert(0) += rows,
@@ -321,7 +323,7 @@ impl Tally {
 }
 
 /// The rows of one test for each item.
-fn count(case: &Case, plan: Plan) -> Result<Vec<(Item, Option<u64>)>, String> {
+fn count(case: &TestCase, plan: CoveragePlan) -> Result<Vec<(Item, Option<u64>)>, String> {
     // The copy of a `select` may evaluate a condition for rows that the original skips, and fail.
     let captured = capture(&plan.variant(&case.pipeline, true), &case.inputs)
         .or_else(|_| capture(&plan.variant(&case.pipeline, false), &case.inputs));

@@ -5,12 +5,12 @@
 
 use super::branches::{self, BRANCH};
 use super::{Item, Kind};
-use crate::capture::Captured;
+use crate::capture::CapturedRun;
 use crate::pipelines::{contracts_mut, definition};
 use crate::suite::Suite;
 use arrow::array::AsArray;
-use runi_lang::ast::{Action, Scenario, SinkRoute, Sql, StepBody, StepDef};
-use runi_lang::check::Lookup;
+use runi_lang::ast::{ScenarioDef, SinkRoute, SpannedSql, StepAction, StepBody, StepDef};
+use runi_lang::check::WorkspaceLookup;
 use runi_model::contract::{OnFail, Rule};
 use runi_model::ir::{
     Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, Route, RowAction, RowsNode,
@@ -22,7 +22,7 @@ use runi_model::types::DataType;
 
 /// Where the number of rows of an item is found after a run.
 #[derive(Debug, Clone)]
-pub(super) enum Counter {
+pub(super) enum CoverageCounter {
     /// The rows that have reached a stage.
     Stage(String),
     /// The rows that have broken a rule.
@@ -45,9 +45,9 @@ pub(super) enum Counter {
     Impossible(String),
 }
 
-impl Counter {
+impl CoverageCounter {
     /// `None` if the run has not counted the item.
-    pub(super) fn read(&self, captured: &Captured) -> Option<u64> {
+    pub(super) fn read(&self, captured: &CapturedRun) -> Option<u64> {
         let find = |name: &String| {
             captured
                 .record
@@ -91,14 +91,14 @@ impl Counter {
     }
 
     /// Whether the item cannot be counted, but no row has reached its step either.
-    pub(super) fn is_out_of_reach(&self, captured: &Captured) -> bool {
+    pub(super) fn is_out_of_reach(&self, captured: &CapturedRun) -> bool {
         matches!(self, Self::Impossible(stage) if Self::Stage(stage.clone()).read(captured) == Some(0))
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plan {
-    pub(super) counters: Vec<(Item, Counter)>,
+pub(super) struct CoveragePlan {
+    pub(super) counters: Vec<(Item, CoverageCounter)>,
     /// Their ids are set in [`Self::variant`].
     probes: Vec<Node>,
     /// Further rules of contracts, which count as the conditions of probes do. They are listed by the name of their contract.
@@ -107,7 +107,7 @@ pub(super) struct Plan {
 
 /// The body of a step, and the node that applies it.
 #[derive(Clone, Copy)]
-struct Site<'a> {
+struct StepSite<'a> {
     path: &'a str,
     owner: &'a str,
     body: &'a StepBody,
@@ -117,13 +117,17 @@ struct Site<'a> {
 
 /// How many guards and actions of a step come before an expression.
 #[derive(Clone, Copy)]
-struct Position {
+struct StepPosition {
     guards: usize,
     actions: usize,
 }
 
-impl Plan {
-    pub(super) fn of_scenario(suite: &Suite<'_>, lookup: &dyn Lookup, pipeline: &Pipeline) -> Self {
+impl CoveragePlan {
+    pub(super) fn of_scenario(
+        suite: &Suite<'_>,
+        lookup: &dyn WorkspaceLookup,
+        pipeline: &Pipeline,
+    ) -> Self {
         let mut plan = Self::default();
         let (path, owner) = (pipeline.origin.path.as_str(), pipeline.slug.as_str());
         let Some(feature) = suite.workspace.feature(path) else {
@@ -142,7 +146,7 @@ impl Plan {
             };
             plan.counters.push((
                 Item::new(path, step.range.start(), Kind::Step, owner, step.view(), ""),
-                Counter::Stage(node.name.clone()),
+                CoverageCounter::Stage(node.name.clone()),
             ));
             let node = Some((pipeline, node));
             if !step.body.is_empty() {
@@ -152,7 +156,7 @@ impl Plan {
                     .map_or(OnFail::default(), |on_fail| on_fail.value);
                 plan.body(
                     suite,
-                    Site {
+                    StepSite {
                         path,
                         owner,
                         body: &step.body,
@@ -171,7 +175,7 @@ impl Plan {
         {
             let item = Item::new(path, sink.origin.offset, Kind::Route, owner, &sink.name, "");
             plan.counters
-                .push((item, Counter::Stage(format!("sink:{}", sink.name))));
+                .push((item, CoverageCounter::Stage(format!("sink:{}", sink.name))));
         }
         for node in &pipeline.nodes {
             for (index, check) in pipeline
@@ -190,7 +194,7 @@ impl Plan {
                 );
                 plan.counters.push((
                     item,
-                    Counter::Condition {
+                    CoverageCounter::Condition {
                         stage: format!("{}:checks", node.name),
                         index,
                     },
@@ -250,7 +254,7 @@ impl Plan {
     }
 
     /// The branches in the checks of `Then` lines, and in the conditions of sinks.
-    fn outputs(&mut self, pipeline: &Pipeline, scenario: &Scenario) {
+    fn outputs(&mut self, pipeline: &Pipeline, scenario: &ScenarioDef) {
         let checks = pipeline.checks.iter().filter_map(|check| {
             let written = scenario
                 .checks
@@ -318,7 +322,7 @@ impl Plan {
     }
 
     /// The branches in a `@then`.
-    fn promise(&mut self, site: Site<'_>, sql: &Sql) {
+    fn promise(&mut self, site: StepSite<'_>, sql: &SpannedSql) {
         let Some((
             _,
             node @ Node {
@@ -329,7 +333,7 @@ impl Plan {
         else {
             return self.cases(
                 site,
-                Position {
+                StepPosition {
                     guards: site.body.when.len(),
                     actions: site.body.actions.len(),
                 },
@@ -360,8 +364,8 @@ impl Plan {
         node: Option<(&Pipeline, &Node)>,
     ) {
         let owner = &step.display_name();
-        let counter = node.map_or(Counter::Unused, |(_, node)| {
-            Counter::Stage(node.name.clone())
+        let counter = node.map_or(CoverageCounter::Unused, |(_, node)| {
+            CoverageCounter::Stage(node.name.clone())
         });
         self.counters.push((
             Item::new(path, step.name.range.start(), Kind::Step, owner, owner, ""),
@@ -373,7 +377,7 @@ impl Plan {
             .map_or(OnFail::default(), |on_fail| on_fail.value);
         self.body(
             suite,
-            Site {
+            StepSite {
                 path,
                 owner,
                 body: &step.body,
@@ -383,7 +387,7 @@ impl Plan {
         );
     }
 
-    fn body(&mut self, suite: &Suite<'_>, site: Site<'_>) {
+    fn body(&mut self, suite: &Suite<'_>, site: StepSite<'_>) {
         let StepBody {
             when,
             then,
@@ -392,32 +396,32 @@ impl Plan {
         for (guards, guard) in when.iter().enumerate() {
             self.condition(
                 site,
-                Position { guards, actions: 0 },
+                StepPosition { guards, actions: 0 },
                 &guard.sql,
                 Kind::Guard,
                 ["true", "false"],
             );
         }
         for (actions, block) in actions.iter().enumerate() {
-            let at = Position {
+            let at = StepPosition {
                 guards: when.len(),
                 actions,
             };
             match &block.action {
-                Action::Assign(assignments) => assignments
+                StepAction::Assign(assignments) => assignments
                     .iter()
                     .for_each(|(_, sql)| self.cases(site, at, sql)),
-                Action::KeepWhere(sql) => {
+                StepAction::KeepWhere(sql) => {
                     self.condition(site, at, sql, Kind::Filter, ["kept", "dropped"])
                 }
-                Action::DropWhere(sql) => {
+                StepAction::DropWhere(sql) => {
                     self.condition(site, at, sql, Kind::Filter, ["dropped", "kept"])
                 }
-                Action::Query(sql) => self.select(suite, site, sql),
-                Action::Rename(_)
-                | Action::DropColumns(_)
-                | Action::KeepColumns(_)
-                | Action::Broken => {}
+                StepAction::Query(sql) => self.select(suite, site, sql),
+                StepAction::Rename(_)
+                | StepAction::DropColumns(_)
+                | StepAction::KeepColumns(_)
+                | StepAction::Broken => {}
             }
         }
         then.iter()
@@ -433,12 +437,12 @@ impl Plan {
             } else {
                 Kind::Quarantine
             };
-            let counter = site
-                .node
-                .map_or(Counter::Unused, |(_, node)| Counter::Condition {
+            let counter = site.node.map_or(CoverageCounter::Unused, |(_, node)| {
+                CoverageCounter::Condition {
                     stage: stage_of_conditions(node),
                     index,
-                });
+                }
+            });
             self.counters.push((
                 Item::new(
                     site.path,
@@ -456,9 +460,9 @@ impl Plan {
     /// `outcomes` are the names for rows for which the condition is true, and for the others.
     fn condition(
         &mut self,
-        site: Site<'_>,
-        at: Position,
-        sql: &Sql,
+        site: StepSite<'_>,
+        at: StepPosition,
+        sql: &SpannedSql,
         kind: Kind,
         outcomes: [&str; 2],
     ) {
@@ -481,7 +485,7 @@ impl Plan {
         self.cases(site, at, sql);
     }
 
-    fn cases(&mut self, site: Site<'_>, at: Position, sql: &Sql) {
+    fn cases(&mut self, site: StepSite<'_>, at: StepPosition, sql: &SpannedSql) {
         for case in branches::find(&sql.text) {
             self.in_step(
                 site,
@@ -493,7 +497,7 @@ impl Plan {
     }
 
     /// Counts the rows at a position of a row-level step by the value of `taken`, which is an index of `items`.
-    fn in_step(&mut self, site: Site<'_>, at: Position, taken: String, items: Vec<Item>) {
+    fn in_step(&mut self, site: StepSite<'_>, at: StepPosition, taken: String, items: Vec<Item>) {
         let Some((
             _,
             node @ Node {
@@ -502,9 +506,11 @@ impl Plan {
             },
         )) = site.node
         else {
-            return self
-                .counters
-                .extend(items.into_iter().map(|item| (item, Counter::Unused)));
+            return self.counters.extend(
+                items
+                    .into_iter()
+                    .map(|item| (item, CoverageCounter::Unused)),
+            );
         };
         let (when, actions) = (
             rows.when.iter().take(at.guards).cloned().collect(),
@@ -547,7 +553,7 @@ impl Plan {
         );
     }
 
-    fn select(&mut self, suite: &Suite<'_>, site: Site<'_>, sql: &Sql) {
+    fn select(&mut self, suite: &Suite<'_>, site: StepSite<'_>, sql: &SpannedSql) {
         for case in branches::find(&sql.text) {
             let items = branch_items(site.path, site.owner, sql, &case);
             let Some((
@@ -558,8 +564,11 @@ impl Plan {
                 },
             )) = site.node
             else {
-                self.counters
-                    .extend(items.into_iter().map(|item| (item, Counter::Unused)));
+                self.counters.extend(
+                    items
+                        .into_iter()
+                        .map(|item| (item, CoverageCounter::Unused)),
+                );
                 continue;
             };
             let view = |(name, id): &(String, NodeId)| {
@@ -574,7 +583,7 @@ impl Plan {
                 self.counters.extend(
                     items
                         .into_iter()
-                        .map(|item| (item, Counter::Impossible(node.name.clone()))),
+                        .map(|item| (item, CoverageCounter::Impossible(node.name.clone()))),
                 );
                 continue;
             };
@@ -616,7 +625,7 @@ impl Plan {
             .extend(items.into_iter().enumerate().map(|(index, item)| {
                 (
                     item,
-                    Counter::Condition {
+                    CoverageCounter::Condition {
                         stage: stage.clone(),
                         index,
                     },
@@ -644,7 +653,12 @@ fn stage_of_conditions(node: &Node) -> String {
     }
 }
 
-pub(super) fn branch_items(path: &str, owner: &str, sql: &Sql, case: &branches::Case) -> Vec<Item> {
+pub(super) fn branch_items(
+    path: &str,
+    owner: &str,
+    sql: &SpannedSql,
+    case: &branches::CaseExpression,
+) -> Vec<Item> {
     let offset = |within: usize| {
         u32::from(sql.range.start()).saturating_add(u32::try_from(within).unwrap_or(u32::MAX))
     };

@@ -2,13 +2,13 @@
 //!
 //! The privacy proof covers outputs, but not the number of rows for which a condition such as `email like 'a%'` is true.
 
-use crate::case::Case;
+use crate::case::TestCase;
 use runi_model::glob::{is_glob, matcher};
 use runi_model::ir::{Node, NodeKind, Pipeline};
 use std::path::{Path, PathBuf};
 
 /// A source of a golden that has sensitive columns and no `input`, or whose `input` is read by a sensitive source of any of the `pipelines`.
-pub(super) fn source<'c>(case: &'c Case, pipelines: &[Pipeline]) -> Option<&'c str> {
+pub(super) fn source<'c>(case: &'c TestCase, pipelines: &[Pipeline]) -> Option<&'c str> {
     let real = || {
         pipelines
             .iter()

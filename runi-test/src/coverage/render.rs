@@ -1,6 +1,6 @@
 //! Coverage as text, as JSON and as LCOV.
 
-use super::{Coverage, Item, Kind, Partial, Share};
+use super::{Coverage, CoverageRatio, Item, Kind, Partial};
 use runi_model::diagnostic::render::repository_path;
 use runi_model::text::plural;
 use serde_json::{Map, Value, json};
@@ -9,7 +9,7 @@ use std::fmt::{self, Write as _};
 /// The maximum number of characters of SQL in a sentence.
 const SHOWN: usize = 80;
 
-impl fmt::Display for Share {
+impl fmt::Display for CoverageRatio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -104,7 +104,7 @@ impl Coverage {
         }
         let files = self
             .files()
-            .map(|(path, items)| ("file", path, Share::of(items)));
+            .map(|(path, items)| ("file", path, CoverageRatio::of(items)));
         for (what, name, share) in files.chain(
             self.kinds()
                 .map(|(kind, share)| ("kind", kind.as_str(), share)),
@@ -127,7 +127,7 @@ impl Coverage {
             .collect();
         let files: Map<String, Value> = self
             .files()
-            .map(|(path, items)| (path.to_owned(), json!(Share::of(items))))
+            .map(|(path, items)| (path.to_owned(), json!(CoverageRatio::of(items))))
             .collect();
         let Self {
             items,
@@ -170,8 +170,8 @@ impl Coverage {
                 let _ = writeln!(lines, "DA:{line},{rows}");
                 (found, hit) = (found + 1, hit + usize::from(*rows > 0));
             }
-            let Share { covered, total } =
-                Share::of(items.iter().filter(|item| item.kind != Kind::Step));
+            let CoverageRatio { covered, total } =
+                CoverageRatio::of(items.iter().filter(|item| item.kind != Kind::Step));
             let _ = writeln!(
                 out,
                 "BRF:{total}\nBRH:{covered}\n{lines}LF:{found}\nLH:{hit}\nend_of_record"

@@ -1,13 +1,13 @@
 //! What a test looks at. A test that does not compare the rows of a sink would pass with any mistake in a step, so it does not cover one.
 
-use super::plan::Counter;
+use super::plan::CoverageCounter;
 use super::{Item, Kind};
 use crate::capture::INVALID;
 use crate::suite::Definition;
 use runi_model::ir::{METRICS, Pipeline, Route};
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Sight {
+pub(super) enum TestVisibility {
     /// The rows that the sources set aside.
     Sources,
     Quarantine,
@@ -15,7 +15,7 @@ pub(super) enum Sight {
     Output,
 }
 
-impl Sight {
+impl TestVisibility {
     pub(super) fn of(definition: &Definition<'_>) -> Self {
         match definition {
             Definition::Synthetic(..) => Self::Sources,
@@ -31,12 +31,17 @@ impl Sight {
         }
     }
 
-    pub(super) fn covers(self, pipeline: &Pipeline, item: &Item, counter: &Counter) -> bool {
+    pub(super) fn covers(
+        self,
+        pipeline: &Pipeline,
+        item: &Item,
+        counter: &CoverageCounter,
+    ) -> bool {
         let is_source = |name: &String| pipeline.sources().any(|(node, _)| node.name == *name);
         match self {
             Self::Sources => {
                 item.kind == Kind::Rule
-                    && matches!(counter, Counter::Rule { stage, .. } if is_source(stage))
+                    && matches!(counter, CoverageCounter::Rule { stage, .. } if is_source(stage))
             }
             Self::Quarantine => matches!(item.kind, Kind::Rule | Kind::Quarantine),
             Self::Counts => matches!(

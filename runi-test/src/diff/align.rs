@@ -1,6 +1,6 @@
 //! Finds for each expected row the actual row that equals it, or that it has become.
 
-use crate::table::Row;
+use crate::table::TestRow;
 use runi_model::ir::Tolerance;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -18,40 +18,40 @@ const MAX_COMPARISONS: usize = 10_000_000;
 
 /// A finite value to which a tolerance applies.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
-pub(super) enum Measure {
+pub(super) enum ApproximateValue {
     Number(f64),
     Nanoseconds(i128),
 }
 
 /// A column with a tolerance, and its values by row.
-pub(super) struct Measures {
+pub(super) struct ApproximateColumn {
     pub(super) tolerance: Tolerance,
-    pub(super) expected: Vec<Option<Measure>>,
-    pub(super) actual: Vec<Option<Measure>>,
+    pub(super) expected: Vec<Option<ApproximateValue>>,
+    pub(super) actual: Vec<Option<ApproximateValue>>,
 }
 
 /// Both tables, with the same columns and with canonical texts.
-pub(super) struct Tables {
-    pub(super) expected: Vec<Row>,
-    pub(super) actual: Vec<Row>,
+pub(super) struct ComparedTables {
+    pub(super) expected: Vec<TestRow>,
+    pub(super) actual: Vec<TestRow>,
     /// For each expected row, whether all of its cells have the types of their columns.
     pub(super) is_valid: Vec<bool>,
     /// One item per column.
-    pub(super) measures: Vec<Option<Measures>>,
+    pub(super) measures: Vec<Option<ApproximateColumn>>,
 }
 
 /// The indexes of expected and of actual rows.
-type Group = (Vec<usize>, Vec<usize>);
+type RowCandidates = (Vec<usize>, Vec<usize>);
 
 /// Which rows belong together.
-pub(super) struct Pairs {
+pub(super) struct RowPairs {
     /// By expected row.
     pub(super) actual: Vec<Option<usize>>,
     /// By actual row.
     pub(super) expected: Vec<Option<usize>>,
 }
 
-impl Pairs {
+impl RowPairs {
     fn join(&mut self, expected: usize, actual: usize) {
         (self.actual[expected], self.expected[actual]) = (Some(actual), Some(expected));
     }
@@ -87,7 +87,7 @@ impl Pairs {
     }
 }
 
-impl Measures {
+impl ApproximateColumn {
     fn is_close(&self, expected: usize, actual: usize) -> bool {
         // The second term forgives the rounding of binary floats: 1.01 is within 0.01 of 1.
         let is_within = |old: f64, new: f64, limit: f64| {
@@ -95,18 +95,18 @@ impl Measures {
         };
         match (self.expected[expected], self.actual[actual], self.tolerance) {
             (
-                Some(Measure::Number(old)),
-                Some(Measure::Number(new)),
+                Some(ApproximateValue::Number(old)),
+                Some(ApproximateValue::Number(new)),
                 Tolerance::Absolute(limit),
             ) => is_within(old, new, limit),
             (
-                Some(Measure::Number(old)),
-                Some(Measure::Number(new)),
+                Some(ApproximateValue::Number(old)),
+                Some(ApproximateValue::Number(new)),
                 Tolerance::Relative(percent),
             ) => is_within(old, new, old.abs() * (percent / 100.0)),
             (
-                Some(Measure::Nanoseconds(old)),
-                Some(Measure::Nanoseconds(new)),
+                Some(ApproximateValue::Nanoseconds(old)),
+                Some(ApproximateValue::Nanoseconds(new)),
                 Tolerance::Time(limit),
             ) => (old - new).abs() <= i128::from(limit.ms) * 1_000_000,
             _ => false,
@@ -114,7 +114,7 @@ impl Measures {
     }
 }
 
-impl Tables {
+impl ComparedTables {
     pub(super) fn is_same_cell(&self, expected: usize, actual: usize, column: usize) -> bool {
         self.expected[expected][column] == self.actual[actual][column]
             || self.measures[column]
@@ -128,8 +128,8 @@ impl Tables {
     }
 
     /// Pairs equal rows. Then pairs the others by the columns `key`, or by similarity if there are none.
-    pub(super) fn pairs(&self, key: &[usize], is_ordered: bool) -> Pairs {
-        let mut pairs = Pairs {
+    pub(super) fn pairs(&self, key: &[usize], is_ordered: bool) -> RowPairs {
+        let mut pairs = RowPairs {
             actual: vec![None; self.expected.len()],
             expected: vec![None; self.actual.len()],
         };
@@ -171,8 +171,8 @@ impl Tables {
     }
 
     /// The rows without a partner, grouped by their cells in `columns`.
-    fn groups(&self, columns: &[usize], pairs: &Pairs) -> Vec<Group> {
-        let mut groups: BTreeMap<Vec<&Option<String>>, Group> = BTreeMap::new();
+    fn groups(&self, columns: &[usize], pairs: &RowPairs) -> Vec<RowCandidates> {
+        let mut groups: BTreeMap<Vec<&Option<String>>, RowCandidates> = BTreeMap::new();
         for (at, row) in self
             .expected
             .iter()
@@ -206,8 +206,8 @@ impl Tables {
     /// Pairs as many rows as possible. They differ only in columns with a tolerance.
     fn pair_equal(
         &self,
-        (mut expected, mut actual): Group,
-        pairs: &mut Pairs,
+        (mut expected, mut actual): RowCandidates,
+        pairs: &mut RowPairs,
         comparisons: &mut usize,
     ) {
         let old = |row: usize| {
@@ -253,7 +253,13 @@ impl Tables {
     }
 
     /// Finds a partner for the row `start`, and gives other rows new partners if this is necessary.
-    fn augment(&self, start: usize, actual: &[usize], pairs: &mut Pairs, comparisons: &mut usize) {
+    fn augment(
+        &self,
+        start: usize,
+        actual: &[usize],
+        pairs: &mut RowPairs,
+        comparisons: &mut usize,
+    ) {
         let mut reached_from: HashMap<usize, usize> = HashMap::new();
         let mut waiting = VecDeque::from([start]);
         while let Some(row) = waiting.pop_front() {
@@ -283,7 +289,12 @@ impl Tables {
     }
 
     /// Pairs the most similar rows first. Unless they have the same key, they must share half of their cells.
-    fn pair_similar(&self, (mut expected, mut actual): Group, has_key: bool, pairs: &mut Pairs) {
+    fn pair_similar(
+        &self,
+        (mut expected, mut actual): RowCandidates,
+        has_key: bool,
+        pairs: &mut RowPairs,
+    ) {
         let width = self.measures.len();
         for _ in 0..ROUNDS {
             let mut scored: Vec<(Reverse<usize>, usize, usize, usize)> = Vec::new();

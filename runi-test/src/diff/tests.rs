@@ -5,7 +5,7 @@ use arrow::array::{Array, Decimal128Array, Float64Array, Int64Array, StringArray
 use arrow::datatypes::{Field, Schema};
 use std::sync::Arc;
 
-fn table(columns: &[&str], rows: &[&[&str]]) -> Table {
+fn table(columns: &[&str], rows: &[&[&str]]) -> TestTable {
     let cell = |text: &&str| {
         if *text == "null" {
             None
@@ -13,7 +13,7 @@ fn table(columns: &[&str], rows: &[&[&str]]) -> Table {
             Some((*text).to_owned())
         }
     };
-    Table::new(
+    TestTable::new(
         columns.iter().copied(),
         rows.iter()
             .map(|row| row.iter().map(cell).collect())
@@ -212,7 +212,7 @@ fn extra_columns_are_reported_for_scope_all() {
         &expected,
         &schema,
         &batches,
-        Scope::All,
+        ComparedColumns::All,
         &GoldenMode::default(),
     )
     .unwrap();

@@ -7,7 +7,7 @@ mod ordered;
 mod text;
 
 use crate::rules::compile_rules;
-use crate::table::Table;
+use crate::table::TestTable;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::datatypes::SchemaRef;
 use runi_engine::rows::CellFailures;
@@ -27,7 +27,7 @@ const MAX_CANDIDATES: usize = 1000;
 pub struct ExampleSource<'a> {
     pub contract: Option<&'a Contract>,
     /// The rows, with the columns that the example has.
-    pub table: Table,
+    pub table: TestTable,
 }
 
 /// Adds the fields that each table omits. Optional fields are null, references get values of the table that they refer to, and all
@@ -129,7 +129,7 @@ fn add_reference(
     Ok(())
 }
 
-fn push_column(table: &mut Table, field: &Field, cells: impl Iterator<Item = Option<String>>) {
+fn push_column(table: &mut TestTable, field: &Field, cells: impl Iterator<Item = Option<String>>) {
     table.columns.push(field.name.clone());
     table
         .rows
@@ -143,7 +143,7 @@ fn add_column(
     contract: &Contract,
     field: &Field,
     omitted: &[&Field],
-    table: &mut Table,
+    table: &mut TestTable,
 ) -> Result<(), String> {
     let rows = table.rows.len();
     if !is_needed(contract, field) || rows == 0 {
@@ -242,9 +242,9 @@ fn values(field: &Field, wanted: usize) -> Result<Vec<String>, String> {
     Ok(found)
 }
 
-type Candidates = Box<dyn Iterator<Item = String>>;
+type CandidateValues = Box<dyn Iterator<Item = String>>;
 
-fn candidates(field: &Field, wanted: usize) -> Result<Candidates, String> {
+fn candidates(field: &Field, wanted: usize) -> Result<CandidateValues, String> {
     let fixed = |values: &[&str]| {
         values
             .iter()

@@ -1,7 +1,7 @@
 //! Generates candidates for numbers, dates, times and timestamps.
 
 use super::to_texts;
-use crate::synth::scale::{Scale, from_integers, scale};
+use crate::synth::scale::{IntegerScale, from_integers, scale};
 use arrow::array::{ArrayRef, Float64Array};
 use arrow::compute::cast;
 use runi_engine::rules::Bounds;
@@ -39,7 +39,7 @@ pub(super) fn candidates(field: &Field, wanted: usize) -> Result<Vec<String>, St
 }
 
 /// Values between the bounds, from `scale.start` or the nearest valid value. If the range is too small for `scale.step`, the step is 1.
-fn spread(scale: &Scale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> {
+fn spread(scale: &IntegerScale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> {
     let (least, most) = (lo.max(scale.least), hi.min(scale.most));
     if least > most {
         return Vec::new();

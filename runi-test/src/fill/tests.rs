@@ -199,7 +199,7 @@ fn source<'a>(contract: &'a Contract, columns: &[&str], rows: &[&[&str]]) -> Exa
         .collect();
     ExampleSource {
         contract: Some(contract),
-        table: Table::new(columns.iter().copied(), rows),
+        table: TestTable::new(columns.iter().copied(), rows),
     }
 }
 

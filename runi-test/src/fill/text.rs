@@ -1,19 +1,19 @@
 //! Generates candidates for text fields.
 
-use super::Candidates;
+use super::CandidateValues;
 use crate::synth::LOCALES;
 use crate::synth::pattern::MAX_LENGTH;
-use crate::synth::text::{Texts, lengths};
+use crate::synth::text::{StringGenerator, lengths};
 use runi_model::contract::Field;
 
 /// How many texts of one form are generated in addition to the wanted ones, before the next form is tried.
 const SPARE: usize = 100;
 
 /// Texts that may be valid: those of synthetic data for a format or a pattern, or else plain words.
-pub(super) fn candidates(field: &Field, wanted: usize) -> Candidates {
+pub(super) fn candidates(field: &Field, wanted: usize) -> CandidateValues {
     let each = wanted.saturating_add(SPARE);
     if field.rules.format.is_some() || field.rules.matches.is_some() {
-        let ways = Texts::ways(field, &[], &LOCALES[0]).into_iter();
+        let ways = StringGenerator::ways(field, &[], &LOCALES[0]).into_iter();
         let texts = ways.flat_map(move |way| {
             (0..way.count())
                 .take(each.saturating_mul(10))

@@ -2,12 +2,12 @@
 //!
 //! The table is a Delta table, whatever the sink's own type is, so the engine applies the write mode as it does in a real run.
 
-use super::Problem;
+use super::GoldenProblem;
 use crate::capture::CaptureError;
 use crate::diff::compare;
 use crate::limits::{read_output, run_limited};
 use crate::pipelines::{self, location};
-use crate::table::{Table, TableError};
+use crate::table::{TableError, TestTable};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use runi_engine::error::EngineError;
@@ -23,11 +23,11 @@ const HELP: &str = "write the rows of `before=` as the table stores them";
 
 /// The rows that the target of a sink has before the run.
 #[derive(Debug)]
-pub(crate) struct Before {
+pub(crate) struct InitialRows {
     /// As the scenario declares it.
     pub(crate) sink: SinkNode,
     /// With the columns of the sink.
-    rows: Table,
+    rows: TestTable,
 }
 
 fn schema(sink: &SinkNode) -> Schema {
@@ -41,9 +41,9 @@ fn schema(sink: &SinkNode) -> Schema {
     }
 }
 
-impl Before {
+impl InitialRows {
     /// `rows` have the columns of the sink.
-    pub(crate) fn new(sink: &SinkNode, rows: Table) -> Self {
+    pub(crate) fn new(sink: &SinkNode, rows: TestTable) -> Self {
         Self {
             sink: sink.clone(),
             rows,
@@ -54,11 +54,11 @@ impl Before {
     /// The file cannot be read, or the table could not have its rows.
     pub(crate) fn read(root: &Path, path: &str, sink: &SinkNode) -> Result<Self, String> {
         let refuse = |line: Option<usize>, message: String| {
-            Problem::new(&BAD_BEFORE, path, line, message, HELP).to_string()
+            GoldenProblem::new(&BAD_BEFORE, path, line, message, HELP).to_string()
         };
         let arrow_schema = to_arrow_schema(&schema(sink));
         let (table, lines) =
-            Table::read(root, path, &arrow_schema).map_err(|error| match error {
+            TestTable::read(root, path, &arrow_schema).map_err(|error| match error {
                 TableError::Content { line, message } => refuse(line, message),
                 other => refuse(None, other.to_string()),
             })?;
@@ -108,7 +108,7 @@ impl Before {
         previous: &[NodeId],
         directory: &Path,
     ) -> Result<(), CaptureError> {
-        let file = location(directory, "before.csv", Table::input_format());
+        let file = location(directory, "before.csv", TestTable::input_format());
         std::fs::write(&file.path, self.rows.to_input())
             .map_err(EngineError::io("write", Path::new(&file.path)))?;
         for node in pipeline

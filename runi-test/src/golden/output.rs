@@ -1,6 +1,6 @@
 //! The rows that a golden is compared with: those of a sink, of the quarantine, or the counts of the run.
 
-use crate::capture::Captured;
+use crate::capture::CapturedRun;
 use arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 use arrow::compute::{SortColumn, concat_batches, lexsort_to_indices, take_record_batch};
 use arrow::error::ArrowError;
@@ -10,14 +10,14 @@ use runi_model::record::StageRecord;
 use std::sync::Arc;
 
 /// The compared columns, and the columns that identify a row if there are any.
-pub(super) struct Output {
+pub(super) struct GoldenOutput {
     pub(super) rows: RecordBatch,
     pub(super) key: Vec<String>,
     /// The columns that the golden does not compare.
     pub(super) left_out: Vec<String>,
 }
 
-pub(super) fn output(golden: &GoldenNode, captured: &Captured) -> Result<Output, String> {
+pub(super) fn output(golden: &GoldenNode, captured: &CapturedRun) -> Result<GoldenOutput, String> {
     let (all, key) = match captured.sinks.get(&golden.sink) {
         Some((schema, batches)) => (
             concat_batches(schema, batches),
@@ -78,7 +78,7 @@ pub(super) fn output(golden: &GoldenNode, captured: &Captured) -> Result<Output,
         .into_iter()
         .filter(|name| !is_compared(name))
         .collect();
-    Ok(Output {
+    Ok(GoldenOutput {
         rows: rows.map_err(|error| error.to_string())?,
         key,
         left_out,

@@ -5,7 +5,7 @@ use serde::Serialize;
 use std::fmt;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Problem {
+pub struct GoldenProblem {
     pub code: &'static str,
     /// Relative to the workspace.
     pub file: String,
@@ -15,7 +15,7 @@ pub struct Problem {
     pub help: &'static str,
 }
 
-impl Problem {
+impl GoldenProblem {
     pub(crate) fn new(
         code: &Code,
         file: &str,
@@ -41,7 +41,7 @@ impl Problem {
 }
 
 /// One line, for a test that cannot run.
-impl fmt::Display for Problem {
+impl fmt::Display for GoldenProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

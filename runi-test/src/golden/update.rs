@@ -3,7 +3,7 @@
 use crate::capture::capture;
 use crate::report::{Outcome, TestResult};
 use crate::suite::{Definition, Selection, Suite, Test};
-use crate::table::Table;
+use crate::table::TestTable;
 use runi_lang::syntax::text::quote;
 use runi_model::diagnostics::sinks::SAME_TARGET;
 use runi_model::ir::GoldenNode;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// A golden of the workspace. Its paths are resolved, so that one file has one name.
-struct Golden<'a> {
+struct ResolvedGolden<'a> {
     test: Test<'a>,
     node: &'a GoldenNode,
     reads: Vec<PathBuf>,
@@ -20,7 +20,7 @@ struct Golden<'a> {
     result: Option<usize>,
 }
 
-impl Golden<'_> {
+impl ResolvedGolden<'_> {
     fn reads_any(&self, files: &BTreeSet<PathBuf>) -> bool {
         self.reads.iter().any(|file| files.contains(file))
     }
@@ -29,7 +29,7 @@ impl Golden<'_> {
 /// The updates of one command. Each method takes the same results.
 pub struct Updates<'a> {
     suite: Suite<'a>,
-    goldens: Vec<Golden<'a>>,
+    goldens: Vec<ResolvedGolden<'a>>,
     /// Positions of results. Each is offered once.
     offered: BTreeSet<usize>,
     /// The files that were written in this round.
@@ -56,7 +56,7 @@ impl<'a> Updates<'a> {
             let result = results
                 .iter()
                 .position(|result| result.name == test.name && result.place == test.place());
-            goldens.push(Golden {
+            goldens.push(ResolvedGolden {
                 test,
                 node,
                 reads,
@@ -76,7 +76,7 @@ impl<'a> Updates<'a> {
     pub fn next_round(&mut self, results: &mut [TestResult]) -> Vec<usize> {
         loop {
             let is_open = |at: &usize| results[*at].is_pending() && !self.offered.contains(at);
-            let open: Vec<(&Golden<'_>, usize)> = self
+            let open: Vec<(&ResolvedGolden<'_>, usize)> = self
                 .goldens
                 .iter()
                 .filter_map(|golden| Some((golden, golden.result.filter(is_open)?)))
@@ -176,7 +176,7 @@ impl<'a> Updates<'a> {
     }
 
     /// Says so if the golden would fail again right after its update.
-    fn unsteady(&self, golden: &Golden<'_>, rows: &Table) -> Option<String> {
+    fn unsteady(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<String> {
         let Outcome::Failed { differences, .. } = self.judge(golden, rows)? else {
             return None;
         };
@@ -197,7 +197,7 @@ impl<'a> Updates<'a> {
     }
 
     /// Says so if another golden of the same file would fail with these rows.
-    fn conflict(&self, golden: &Golden<'_>, rows: &Table) -> Option<String> {
+    fn conflict(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<String> {
         let mut others = self
             .goldens
             .iter()
@@ -214,7 +214,7 @@ impl<'a> Updates<'a> {
     }
 
     /// The outcome of a golden if its file had these rows. `None` if it cannot run.
-    fn judge(&self, golden: &Golden<'_>, rows: &Table) -> Option<Outcome> {
+    fn judge(&self, golden: &ResolvedGolden<'_>, rows: &TestTable) -> Option<Outcome> {
         let case = self.suite.case(&golden.test).ok()?;
         let directory = tempfile::tempdir().ok()?;
         rows.write(directory.path(), &golden.node.output).ok()?;
@@ -228,7 +228,7 @@ impl<'a> Updates<'a> {
 }
 
 /// The rows that a failed golden was compared with.
-fn output(result: &TestResult) -> Option<&Table> {
+fn output(result: &TestResult) -> Option<&TestTable> {
     let Outcome::Failed { differences, .. } = &result.outcome else {
         return None;
     };

@@ -1,11 +1,11 @@
 //! The mutants of the arguments with which a scenario uses a reusable step, and of the defaults that it relies on.
 
 use super::clause::schemas;
-use super::edit::{Edit, views};
-use super::facts::{Facts, Typer};
+use super::edit::{PipelineEdit, views};
+use super::facts::{RowFacts, SqlTyper};
 use super::literals::{likeness, next_number, other_day};
-use super::sites::Finder;
-use runi_lang::ast::{Action, ParamType, StepDef, StepUse};
+use super::sites::SiteFinder;
+use runi_lang::ast::{ParamType, StepAction, StepDef, StepUse};
 use runi_lang::check::parse_literal;
 use runi_model::ir::{NodeKind, RowAction, RowsNode};
 use runi_model::schema::Schema;
@@ -13,7 +13,7 @@ use runi_model::sql::{Binding, Bindings};
 use runi_model::types::DataType;
 use std::ops::Range;
 
-impl Finder<'_> {
+impl SiteFinder<'_> {
     /// `path` is the file of the definition, and `facts` are those of the earlier nodes.
     pub(super) fn arguments(
         &mut self,
@@ -21,7 +21,7 @@ impl Finder<'_> {
         step: &StepUse,
         path: &str,
         definition: &StepDef,
-        facts: &[Facts],
+        facts: &[RowFacts],
     ) -> Option<()> {
         let pipeline = self.pipeline;
         let node = pipeline.nodes.get(at)?;
@@ -85,7 +85,7 @@ impl Finder<'_> {
                 "argument",
                 bytes,
                 &shown,
-                Edit::Node(at, Box::new(kind)),
+                PipelineEdit::Node(at, Box::new(kind)),
                 is_idle,
             );
         }
@@ -93,13 +93,13 @@ impl Finder<'_> {
     }
 
     /// Whether two uses of a step provably do the same.
-    fn has_same_rows(&self, old: &NodeKind, new: &NodeKind, facts: &[Facts]) -> Option<bool> {
+    fn has_same_rows(&self, old: &NodeKind, new: &NodeKind, facts: &[RowFacts]) -> Option<bool> {
         let engine = self.engine;
         match (old, new) {
             (NodeKind::Rows(old), NodeKind::Rows(new)) => {
                 let meaning = |rows: &RowsNode| {
                     meaning(
-                        Typer {
+                        SqlTyper {
                             engine,
                             bindings: &rows.bindings,
                         },
@@ -120,8 +120,8 @@ impl Finder<'_> {
 }
 
 /// The normal forms of the clauses of a step. A condition that all rows satisfy has an empty one.
-fn meaning(typer: Typer<'_>, rows: &RowsNode, input: &Facts) -> Option<Vec<String>> {
-    let form = |facts: &Facts, sql: &str, is_idle: bool| {
+fn meaning(typer: SqlTyper<'_>, rows: &RowsNode, input: &RowFacts) -> Option<Vec<String>> {
+    let form = |facts: &RowFacts, sql: &str, is_idle: bool| {
         if is_idle {
             Some(String::new())
         } else {
@@ -214,8 +214,11 @@ fn with_argument(kind: &NodeKind, definition: &StepDef, name: &str, value: &Bind
             bind(&mut rows.bindings);
             // The compiler has replaced the targets of assignments.
             for (block, action) in definition.body.actions.iter().zip(&mut rows.actions) {
-                let (Action::Assign(written), RowAction::Assign(compiled), Binding::Column(column)) =
-                    (&block.action, action, value)
+                let (
+                    StepAction::Assign(written),
+                    RowAction::Assign(compiled),
+                    Binding::Column(column),
+                ) = (&block.action, action, value)
                 else {
                     continue;
                 };

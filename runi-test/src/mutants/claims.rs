@@ -1,10 +1,10 @@
 //! The statements about rows under which a change of an SQL text has no effect. `clause` proves them.
 
-use super::tokens::{Span, Tokens};
+use super::tokens::{TokenRange, TokenizedSql};
 
-pub(super) enum Claim {
+pub(super) enum EquivalenceClaim {
     /// One of these holds.
-    Any(Vec<Claim>),
+    Any(Vec<EquivalenceClaim>),
     /// Two comparisons of the same values are both never false, or both never true.
     Agree(String, String),
     /// The part of an `and` at `own` follows from the others. In a filter, false and null are the same.
@@ -32,16 +32,16 @@ pub(super) enum Claim {
     Returns {
         call: String,
         value: String,
-        inner: Box<Claim>,
+        inner: Box<EquivalenceClaim>,
     },
     /// These expressions include a key.
-    Key(Vec<Span>),
+    Key(Vec<TokenRange>),
     /// No two rows of a window have the same values in these expressions.
-    NoTies(Vec<Span>),
+    NoTies(Vec<TokenRange>),
     /// It matters only whether the rank that ends before this token is 1.
     OnlyFirst(usize),
     /// The aggregate with this argument sees one value in each group.
-    OneValue(Span),
+    OneValue(TokenRange),
     /// The `select` has no duplicates without its `distinct`.
     UniqueRows,
     /// The parts of a `union` have no duplicates and no common rows.
@@ -51,7 +51,7 @@ pub(super) enum Claim {
 }
 
 /// The claims under which it does not matter what the comparison at a token says about equal values.
-pub(super) fn about_equal_values(tokens: &Tokens<'_>, at: usize) -> Vec<Claim> {
+pub(super) fn about_equal_values(tokens: &TokenizedSql<'_>, at: usize) -> Vec<EquivalenceClaim> {
     let span = tokens.around(at, &["and", "or", "not"]);
     let [left, right] = [span.start..at, at + 1..span.end].map(|side| tokens.text(&side));
     // `case when x > 0 then x else 0 end` has the same result in both branches.
@@ -61,28 +61,28 @@ pub(super) fn about_equal_values(tokens: &Tokens<'_>, at: usize) -> Vec<Claim> {
         && tokens.key(span.end) == "then"
         && is_searched(tokens, at);
     let chooses = is_last && (results == [left, right] || results == [right, left]);
-    let exact = chooses.then(|| Claim::Exact(left.to_owned(), right.to_owned()));
+    let exact = chooses.then(|| EquivalenceClaim::Exact(left.to_owned(), right.to_owned()));
     exact
         .into_iter()
-        .chain([Claim::Differ(left.to_owned(), right.to_owned())])
+        .chain([EquivalenceClaim::Differ(left.to_owned(), right.to_owned())])
         .collect()
 }
 
 /// Whether a token is directly in a `case` whose branches have conditions, and not values.
-pub(super) fn is_searched(tokens: &Tokens<'_>, at: usize) -> bool {
+pub(super) fn is_searched(tokens: &TokenizedSql<'_>, at: usize) -> bool {
     tokens
         .parent(at)
         .is_some_and(|case| tokens.key(case) == "case" && tokens.key(case + 1) == "when")
 }
 
 /// The branches of a `case`, each with its condition.
-pub(super) fn branches(tokens: &Tokens<'_>, case: usize) -> Vec<(Span, String)> {
+pub(super) fn branches(tokens: &TokenizedSql<'_>, case: usize) -> Vec<(TokenRange, String)> {
     let Some(inside) = tokens.inside(case).filter(|_| tokens.key(case) == "case") else {
         return Vec::new();
     };
     let operand =
         tokens.text(&(inside.start..tokens.end(inside.start, |at| tokens.key(at) == "when")));
-    let branch = |part: Span| {
+    let branch = |part: TokenRange| {
         let written =
             tokens.text(&(part.start..tokens.end(part.start, |at| tokens.key(at) == "then")));
         (
@@ -103,12 +103,12 @@ pub(super) fn branches(tokens: &Tokens<'_>, case: usize) -> Vec<(Span, String)> 
 }
 
 /// The expressions by which a window divides and orders its rows.
-pub(super) fn window_keys(tokens: &Tokens<'_>, window: &Span) -> Vec<Span> {
+pub(super) fn window_keys(tokens: &TokenizedSql<'_>, window: &TokenRange) -> Vec<TokenRange> {
     tokens.split(window, &[",", "by", "order", "asc", "desc", "nulls"])
 }
 
 /// The claim that the `round` with this `(` changes nothing.
-pub(super) fn rounded(tokens: &Tokens<'_>, open: usize) -> Option<Claim> {
+pub(super) fn rounded(tokens: &TokenizedSql<'_>, open: usize) -> Option<EquivalenceClaim> {
     let inside = tokens
         .inside(open)
         .filter(|_| tokens.before(open) == "round")?;
@@ -118,7 +118,7 @@ pub(super) fn rounded(tokens: &Tokens<'_>, open: usize) -> Option<Claim> {
         .map_or(Some(0), |places| tokens.text(places).parse().ok())?;
     let [call, value] =
         [&(open - 1..inside.end + 1), arguments.first()?].map(|span| tokens.text(span).to_owned());
-    Some(Claim::Rounded {
+    Some(EquivalenceClaim::Rounded {
         call,
         value,
         places,
@@ -126,18 +126,18 @@ pub(super) fn rounded(tokens: &Tokens<'_>, open: usize) -> Option<Claim> {
 }
 
 /// The claim under which no row needs the value at a token: it is in a branch that none takes, or follows a value in `coalesce`.
-pub(super) fn unreached(tokens: &Tokens<'_>, at: usize) -> Option<Claim> {
+pub(super) fn unreached(tokens: &TokenizedSql<'_>, at: usize) -> Option<EquivalenceClaim> {
     let open = tokens.parent(at)?;
     if tokens.key(open) != "case" {
         let first = open + 1..tokens.end(open + 1, |at| tokens.key(at) == ",");
         let has_fallback =
             matches!(tokens.before(open), "coalesce" | "ifnull" | "nvl") && first.end < at;
-        return has_fallback.then(|| Claim::NotNull(tokens.text(&first).to_owned()));
+        return has_fallback.then(|| EquivalenceClaim::NotNull(tokens.text(&first).to_owned()));
     }
     let part = tokens.start(at, |at| matches!(tokens.key(at), "when" | "then" | "else"));
     let branches = branches(tokens, open);
     match tokens.before(part) {
-        "else" => Some(Claim::Exhaustive(
+        "else" => Some(EquivalenceClaim::Exhaustive(
             branches
                 .into_iter()
                 .map(|(_, condition)| condition)
@@ -146,7 +146,7 @@ pub(super) fn unreached(tokens: &Tokens<'_>, at: usize) -> Option<Claim> {
         "then" => branches
             .iter()
             .find(|(branch, _)| branch.contains(&at))
-            .map(|(_, condition)| Claim::NeverFalse(format!("not ({condition})"))),
+            .map(|(_, condition)| EquivalenceClaim::NeverFalse(format!("not ({condition})"))),
         _ => None,
     }
 }

@@ -1,41 +1,41 @@
 //! One SQL text of a pipeline, and the proofs that a change of it has no effect.
 
-use super::claims::{Claim, branches, is_searched};
-use super::facts::{Facts, Typer, is_exact};
-use super::operators::Patch;
-use super::result::Rows;
-use super::scopes::Scopes;
-use super::select::{Select, Views};
-use super::tokens::Tokens;
+use super::claims::{EquivalenceClaim, branches, is_searched};
+use super::facts::{RowFacts, SqlTyper, is_exact};
+use super::operators::SqlPatch;
+use super::result::AggregatedView;
+use super::scopes::QueryScopes;
+use super::select::{QueryViews, SelectAnalysis};
+use super::tokens::TokenizedSql;
 use runi_model::schema::Schema;
 use runi_model::types::DataType;
 
 /// What an SQL text is used for, and the rows that it sees.
-pub(super) enum Role {
+pub(super) enum ClauseRole {
     /// A condition that chooses the rows for which it is true.
-    Filter(Facts),
+    Filter(RowFacts),
     /// A condition that rejects the rows for which it is false.
-    Promise(Facts),
-    Value(Facts),
-    Query(Views),
+    Promise(RowFacts),
+    Value(RowFacts),
+    Query(QueryViews),
 }
 
-pub(super) fn schemas(views: &Views) -> Vec<(String, Schema)> {
+pub(super) fn schemas(views: &QueryViews) -> Vec<(String, Schema)> {
     views
         .iter()
         .map(|(name, facts)| (name.clone(), facts.schema.clone()))
         .collect()
 }
 
-impl Role {
+impl ClauseRole {
     /// Whether a patch of `old` provably gives the same results.
     pub(super) fn is_equivalent(
         &self,
-        typer: Typer<'_>,
+        typer: SqlTyper<'_>,
         old: &str,
-        tokens: &Tokens<'_>,
-        scopes: &Scopes,
-        patch: &Patch,
+        tokens: &TokenizedSql<'_>,
+        scopes: &QueryScopes,
+        patch: &SqlPatch,
     ) -> bool {
         let new = patch.apply(old);
         let form = |sql: &str| match self {
@@ -58,7 +58,7 @@ impl Role {
                 && patch.bytes.contains(&tokens.bytes(&(at..at + 1)).start)
                 && !patch.replacement.contains(tokens.text(&(at..at + 2)))
         };
-        let is_unread = |select: Select<'_, '_>| {
+        let is_unread = |select: SelectAnalysis<'_, '_>| {
             select.is_only_read(patch.at, |_| false)
                 && (select.is_grouped() || !(0..tokens.len()).any(removes_call))
         };
@@ -66,29 +66,31 @@ impl Role {
             .harmless_if
             .as_ref()
             .is_some_and(|claim| self.proves(typer, tokens, scopes, patch.at, claim))
-            || Select::around(tokens, scopes, patch.at).is_some_and(is_unread)
+            || SelectAnalysis::around(tokens, scopes, patch.at).is_some_and(is_unread)
             || (is_idle(old) && is_idle(&new))
             || form(&new).is_some_and(|new| Some(new) == form(old))
     }
 
     fn proves(
         &self,
-        typer: Typer<'_>,
-        tokens: &Tokens<'_>,
-        scopes: &Scopes,
+        typer: SqlTyper<'_>,
+        tokens: &TokenizedSql<'_>,
+        scopes: &QueryScopes,
         at: usize,
-        claim: &Claim,
+        claim: &EquivalenceClaim,
     ) -> bool {
-        if let Claim::Any(claims) = claim {
+        if let EquivalenceClaim::Any(claims) = claim {
             return claims
                 .iter()
                 .any(|claim| self.proves(typer, tokens, scopes, at, claim));
         }
-        let holds_in = |mut rows: Rows<'_>, in_filter: bool| {
+        let holds_in = |mut rows: AggregatedView<'_>, in_filter: bool| {
             // Other claims can be about the argument of a window function, which sees the rows of all branches.
             if matches!(
                 claim,
-                Claim::Agree(..) | Claim::Differ(..) | Claim::Implied { .. }
+                EquivalenceClaim::Agree(..)
+                    | EquivalenceClaim::Differ(..)
+                    | EquivalenceClaim::Implied { .. }
             ) {
                 let earlier = tokens
                     .parent(at)
@@ -99,7 +101,10 @@ impl Role {
                     .filter(|(branch, _)| branch.end < at)
                     .fold(rows, |rows, (_, condition)| rows.without(typer, condition));
             }
-            if matches!(claim, Claim::Agree(..) | Claim::Differ(..)) {
+            if matches!(
+                claim,
+                EquivalenceClaim::Agree(..) | EquivalenceClaim::Differ(..)
+            ) {
                 let (parts, own) = filter_around(tokens, at, in_filter).unwrap_or_default();
                 rows = rows
                     .others(typer, &parts, own)
@@ -110,15 +115,18 @@ impl Role {
         };
         match self {
             Self::Filter(facts) => {
-                return holds_in(Rows::new(facts.clone()), tokens.parent(at).is_none());
+                return holds_in(
+                    AggregatedView::new(facts.clone()),
+                    tokens.parent(at).is_none(),
+                );
             }
             Self::Promise(facts) | Self::Value(facts) => {
-                return holds_in(Rows::new(facts.clone()), false);
+                return holds_in(AggregatedView::new(facts.clone()), false);
             }
             Self::Query(_) => {}
         }
         let Some(select) =
-            Select::around(tokens, scopes, at).filter(|select| !select.sees_output(at))
+            SelectAnalysis::around(tokens, scopes, at).filter(|select| !select.sees_output(at))
         else {
             return false;
         };
@@ -127,9 +135,9 @@ impl Role {
             tokens.is_one(end) && tokens.around(end, &["and", "or"]).start == start
         };
         match claim {
-            Claim::Key(expressions) => select.has_key(expressions),
-            Claim::NoTies(expressions) => select.has_no_ties(expressions),
-            Claim::OnlyFirst(end) => {
+            EquivalenceClaim::Key(expressions) => select.has_key(expressions),
+            EquivalenceClaim::NoTies(expressions) => select.has_no_ties(expressions),
+            EquivalenceClaim::OnlyFirst(end) => {
                 let compares = |name: usize| {
                     is_first(
                         if tokens.before(name) == "." {
@@ -143,7 +151,7 @@ impl Role {
                 is_first(at, *end)
                     || (select.items.contains(&(at..*end)) && select.is_only_read(at, compares))
             }
-            Claim::OneValue(argument) => {
+            EquivalenceClaim::OneValue(argument) => {
                 let typed = select
                     .rows(typer, at)
                     .iter()
@@ -154,13 +162,12 @@ impl Role {
                     .or(typed.map(|typed| typed.ty));
                 select.has_one_value(at, argument, ty.as_ref())
             }
-            Claim::Partners => {
+            EquivalenceClaim::Partners => {
                 select.has_partners(at).is_some() || select.needs_partners(typer, at)
             }
-            Claim::UniqueRows => select.has_unique_rows(),
-            Claim::DisjointParts => {
-                Select::parts(tokens, scopes, at).is_some_and(|parts| Select::are_disjoint(&parts))
-            }
+            EquivalenceClaim::UniqueRows => select.has_unique_rows(),
+            EquivalenceClaim::DisjointParts => SelectAnalysis::parts(tokens, scopes, at)
+                .is_some_and(|parts| SelectAnalysis::are_disjoint(&parts)),
             _ => select
                 .rows(typer, at)
                 .into_iter()
@@ -170,7 +177,11 @@ impl Role {
 }
 
 /// The parts of the `and` around a token, and the position of its own. `None` unless a row counts only when all of them are true.
-fn filter_around(tokens: &Tokens<'_>, at: usize, in_filter: bool) -> Option<(Vec<String>, usize)> {
+fn filter_around(
+    tokens: &TokenizedSql<'_>,
+    at: usize,
+    in_filter: bool,
+) -> Option<(Vec<String>, usize)> {
     let chain = tokens.around(at, &["or"]);
     let is_filter = match tokens.before(chain.start) {
         "when" => is_searched(tokens, at),
@@ -190,11 +201,16 @@ fn filter_around(tokens: &Tokens<'_>, at: usize, in_filter: bool) -> Option<(Vec
 }
 
 /// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at its place.
-fn holds(typer: Typer<'_>, claim: &Claim, rows: &Rows<'_>, in_filter: bool) -> bool {
+fn holds(
+    typer: SqlTyper<'_>,
+    claim: &EquivalenceClaim,
+    rows: &AggregatedView<'_>,
+    in_filter: bool,
+) -> bool {
     let (facts, local) = (&rows.facts, |sql: &str| rows.local(sql));
     let ty = |sql: &str| facts.typed(typer, &local(sql)).map(|typed| typed.ty);
     match claim {
-        Claim::Agree(one, other) => {
+        EquivalenceClaim::Agree(one, other) => {
             let never = |negation: &str| {
                 [one, other]
                     .iter()
@@ -202,7 +218,7 @@ fn holds(typer: Typer<'_>, claim: &Claim, rows: &Rows<'_>, in_filter: bool) -> b
             };
             never("") || never("not ")
         }
-        Claim::Implied {
+        EquivalenceClaim::Implied {
             parts,
             own,
             is_filter,
@@ -225,25 +241,29 @@ fn holds(typer: Typer<'_>, claim: &Claim, rows: &Rows<'_>, in_filter: bool) -> b
             };
             is_weaker || known.always(typer, &condition)
         }
-        Claim::Always(sql) => facts.always(typer, &local(sql)),
-        Claim::NeverFalse(sql) => facts.never_false(typer, &local(sql)),
-        Claim::NotNull(sql) => facts.never_null(typer, &local(sql)),
-        Claim::Differ(one, other) => facts.differ(typer, &local(one), &local(other)),
-        Claim::Exact(one, other) => ty(one).zip(ty(other)).is_some_and(|(one, other)| {
-            is_exact(&one)
-                && is_exact(&other)
-                && (one == other || (one.is_numeric() && other.is_numeric()))
-        }),
-        Claim::Exhaustive(conditions) => conditions.split_last().is_some_and(|(last, earlier)| {
-            earlier
-                .iter()
-                .fold(rows.clone(), |rows, condition| {
-                    rows.without(typer, condition)
-                })
-                .facts
-                .always(typer, &local(last))
-        }),
-        Claim::Rounded {
+        EquivalenceClaim::Always(sql) => facts.always(typer, &local(sql)),
+        EquivalenceClaim::NeverFalse(sql) => facts.never_false(typer, &local(sql)),
+        EquivalenceClaim::NotNull(sql) => facts.never_null(typer, &local(sql)),
+        EquivalenceClaim::Differ(one, other) => facts.differ(typer, &local(one), &local(other)),
+        EquivalenceClaim::Exact(one, other) => {
+            ty(one).zip(ty(other)).is_some_and(|(one, other)| {
+                is_exact(&one)
+                    && is_exact(&other)
+                    && (one == other || (one.is_numeric() && other.is_numeric()))
+            })
+        }
+        EquivalenceClaim::Exhaustive(conditions) => {
+            conditions.split_last().is_some_and(|(last, earlier)| {
+                earlier
+                    .iter()
+                    .fold(rows.clone(), |rows, condition| {
+                        rows.without(typer, condition)
+                    })
+                    .facts
+                    .always(typer, &local(last))
+            })
+        }
+        EquivalenceClaim::Rounded {
             call,
             value,
             places,
@@ -251,7 +271,7 @@ fn holds(typer: Typer<'_>, claim: &Claim, rows: &Rows<'_>, in_filter: bool) -> b
             ty(call) == ty(value)
                 && matches!(ty(value), Some(DataType::Decimal { scale, .. }) if scale <= *places)
         }
-        Claim::Returns { call, value, inner } => {
+        EquivalenceClaim::Returns { call, value, inner } => {
             let looks_the_same = ty(value).zip(ty(call)).is_some_and(|types| match types {
                 (DataType::Decimal { scale: own, .. }, DataType::Decimal { scale, .. }) => {
                     own == scale
@@ -270,7 +290,7 @@ fn holds(typer: Typer<'_>, claim: &Claim, rows: &Rows<'_>, in_filter: bool) -> b
 
 /// Removes `alias.` before columns.
 pub(super) fn without_qualifier(sql: &str, alias: &str) -> String {
-    let (tokens, mut text) = (Tokens::new(sql), sql.to_owned());
+    let (tokens, mut text) = (TokenizedSql::new(sql), sql.to_owned());
     for at in (0..tokens.len()).rev().filter(|at| {
         tokens.name(*at) == Some(alias) && tokens.key(at + 1) == "." && tokens.before(*at) != "."
     }) {

@@ -1,31 +1,31 @@
 //! The mutants of a contract: its rules, the values of its enums, the limits of its ranges, and its masks.
 
-use super::clause::Role;
-use super::edit::{Edit, Holder, Slot};
-use super::facts::{Facts, Typer, range_sql};
-use super::sites::Finder;
+use super::clause::ClauseRole;
+use super::edit::{ContractHolder, PipelineEdit, SqlSlot};
+use super::facts::{RowFacts, SqlTyper, range_sql};
+use super::sites::SiteFinder;
 use super::values::one_of;
 use crate::rules::tag_item;
-use runi_lang::ast::{Spans, Sql};
+use runi_lang::ast::{ItemSpans, SpannedSql};
 use runi_lang::lower;
-use runi_lang::syntax::{FileKind, Parse, SyntaxKind, parse};
+use runi_lang::syntax::{FileKind, ParsedTree, SyntaxKind, parse};
 use runi_model::contract::{Contract, Field, FieldRules, OnFail, ValueRange};
 use runi_model::diagnostic::TextRange;
 use runi_model::sql::{Bindings, literal, quote_name};
 use runi_model::types::DataType;
 
 /// A contract at one place of a pipeline.
-struct Use<'a> {
-    holder: Holder,
+struct ContractSite<'a> {
+    holder: ContractHolder,
     contract: &'a Contract,
     /// The rows before it.
-    input: &'a Facts,
-    typer: Typer<'a>,
+    input: &'a RowFacts,
+    typer: SqlTyper<'a>,
     text: &'a str,
-    spans: Spans,
+    spans: ItemSpans,
 }
 
-impl Use<'_> {
+impl ContractSite<'_> {
     /// No test sees a warning.
     fn is_enforced(&self, on_fail: Option<OnFail>) -> bool {
         on_fail.unwrap_or(self.contract.on_fail) != OnFail::Warn
@@ -72,9 +72,14 @@ impl Use<'_> {
     }
 }
 
-impl Finder<'_> {
+impl SiteFinder<'_> {
     /// Adds the mutants of a contract that receives rows with these facts.
-    pub(super) fn contract(&mut self, holder: Holder, contract: &Contract, input: &Facts) {
+    pub(super) fn contract(
+        &mut self,
+        holder: ContractHolder,
+        contract: &Contract,
+        input: &RowFacts,
+    ) {
         let Some(entry) = self.lookup.contract(&contract.name) else {
             return;
         };
@@ -83,11 +88,11 @@ impl Finder<'_> {
         };
         self.enter(&entry.path, &contract.name);
         let (tree, bindings) = (parse(&text, FileKind::Contract), Bindings::new());
-        let typer = Typer {
+        let typer = SqlTyper {
             engine: self.engine,
             bindings: &bindings,
         };
-        let used = Use {
+        let used = ContractSite {
             holder,
             contract,
             input,
@@ -150,18 +155,18 @@ impl Finder<'_> {
                 "drop-rule",
                 self.with_tag("@rule", range),
                 "",
-                Edit::Contract(holder, Box::new(without)),
+                PipelineEdit::Contract(holder, Box::new(without)),
                 is_idle,
             );
-            let sql = Sql {
+            let sql = SpannedSql {
                 text: without_comments(&tree, &text, range),
                 range,
             };
             self.sql(
                 &sql,
                 &rule.sql,
-                Slot::Rule(holder, at),
-                Role::Promise(known),
+                SqlSlot::Rule(holder, at),
+                ClauseRole::Promise(known),
                 &bindings,
             );
         }
@@ -169,7 +174,7 @@ impl Finder<'_> {
 
     fn drop_rule(
         &mut self,
-        used: &Use<'_>,
+        used: &ContractSite<'_>,
         tag: Option<TextRange>,
         without: Contract,
         is_idle: bool,
@@ -179,13 +184,13 @@ impl Finder<'_> {
                 "drop-rule",
                 tag.into(),
                 "",
-                Edit::Contract(used.holder, Box::new(without)),
+                PipelineEdit::Contract(used.holder, Box::new(without)),
                 is_idle,
             );
         }
     }
 
-    fn field(&mut self, used: &Use<'_>, field: &Field) {
+    fn field(&mut self, used: &ContractSite<'_>, field: &Field) {
         let (rules, typer) = (&field.rules, used.typer);
         let known = |contract: &Contract| used.input.clone().keeping(typer, contract);
         if rules
@@ -194,8 +199,8 @@ impl Finder<'_> {
         {
             let without = used.with_rules(field, |rules| rules.required = None);
             // The compiler proves that a sink gets no null in a required field.
-            let is_idle =
-                matches!(used.holder, Holder::Sink(_)) || known(&without).is_required(&field.name);
+            let is_idle = matches!(used.holder, ContractHolder::Sink(_))
+                || known(&without).is_required(&field.name);
             self.drop_rule(used, used.field_tag(field, "required"), without, is_idle);
         }
         if let Some(key) = rules
@@ -287,19 +292,21 @@ impl Finder<'_> {
                 is_idle,
             );
         }
-        if let (Holder::Sink(sink), Some(tag)) = (used.holder, used.field_tag(field, "mask")) {
+        if let (ContractHolder::Sink(sink), Some(tag)) =
+            (used.holder, used.field_tag(field, "mask"))
+        {
             self.whole(
                 "drop-mask",
                 tag.into(),
                 "",
-                Edit::Unmask(sink, field.name.clone()),
+                PipelineEdit::Unmask(sink, field.name.clone()),
                 false,
             );
         }
     }
 
     /// Removes each value of an `enum`, and allows all texts.
-    fn enumeration(&mut self, used: &Use<'_>, field: &Field) -> Option<()> {
+    fn enumeration(&mut self, used: &ContractSite<'_>, field: &Field) -> Option<()> {
         let DataType::Enum(values) = &field.ty else {
             return None;
         };
@@ -317,7 +324,7 @@ impl Finder<'_> {
                     .filter(|own| own.name == field.name)
                     .for_each(|own| own.ty = ty.clone())
             });
-            let edit = Edit::Contract(used.holder, Box::new(changed));
+            let edit = PipelineEdit::Contract(used.holder, Box::new(changed));
             self.whole(
                 operator,
                 bytes.clone(),
@@ -345,7 +352,7 @@ impl Finder<'_> {
     /// Includes the limits of a range if it excludes them, and the other way round.
     fn move_limits(
         &mut self,
-        used: &Use<'_>,
+        used: &ContractSite<'_>,
         tag: Option<TextRange>,
         moved: Contract,
         is_idle: bool,
@@ -367,14 +374,14 @@ impl Finder<'_> {
             "boundary",
             bytes,
             &replacement,
-            Edit::Contract(used.holder, Box::new(moved)),
+            PipelineEdit::Contract(used.holder, Box::new(moved)),
             is_idle,
         );
     }
 }
 
 /// The text of a range with spaces for each `#` comment, so that offsets stay valid.
-pub(crate) fn without_comments(tree: &Parse, text: &str, range: TextRange) -> String {
+pub(crate) fn without_comments(tree: &ParsedTree, text: &str, range: TextRange) -> String {
     let bytes = std::ops::Range::<usize>::from(range);
     let mut sql = text.get(bytes.clone()).unwrap_or_default().to_owned();
     if sql.contains('#') {

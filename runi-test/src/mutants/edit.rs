@@ -1,9 +1,9 @@
 //! Applies a mutant to a pipeline, and checks the types of the result.
 
-use super::facts::{Facts, Typer};
-use super::scopes::{self, Scopes};
-use super::select::Views;
-use super::tokens::Tokens;
+use super::facts::{RowFacts, SqlTyper};
+use super::scopes::{self, QueryScopes};
+use super::select::QueryViews;
+use super::tokens::TokenizedSql;
 use crate::pipelines::{contract_of, contract_of_mut, sink_columns};
 use runi_model::contract::{Contract, OnFail};
 use runi_model::ir::{Node, NodeKind, Pipeline, QueryNode, Route, RowAction, SinkNode};
@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 /// What has a contract.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Holder {
+pub(super) enum ContractHolder {
     Node(usize),
     Sink(usize),
 }
 
 /// The place of an SQL text in a pipeline. The first index is that of a node, a check or a sink.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Slot {
+pub(super) enum SqlSlot {
     Guard(usize, usize),
     /// A node, an action, and the assignment in it.
     Action(usize, usize, usize),
@@ -29,22 +29,22 @@ pub(super) enum Slot {
     Query(usize),
     Check(usize),
     Route(usize),
-    Rule(Holder, usize),
+    Rule(ContractHolder, usize),
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Edit {
-    Sql(Slot, Range<usize>, String),
+pub(super) enum PipelineEdit {
+    Sql(SqlSlot, Range<usize>, String),
     /// Replaces a step by the same one with another argument.
     Node(usize, Box<NodeKind>),
     /// Removes an action of a node.
     Skip(usize, usize),
-    Contract(Holder, Box<Contract>),
+    Contract(ContractHolder, Box<Contract>),
     /// Removes the mask of a sink's column.
     Unmask(usize, String),
 }
 
-impl Edit {
+impl PipelineEdit {
     fn apply(&self, pipeline: &mut Pipeline) -> Option<()> {
         match self {
             Self::Sql(slot, bytes, replacement) => {
@@ -81,51 +81,54 @@ impl Edit {
 }
 
 /// The contract keeps its hash. Otherwise a golden of the quarantine would notice every change.
-fn contract_at(pipeline: &mut Pipeline, holder: Holder) -> Option<&mut Contract> {
+fn contract_at(pipeline: &mut Pipeline, holder: ContractHolder) -> Option<&mut Contract> {
     let binding = match holder {
-        Holder::Sink(at) => pipeline.sinks.get_mut(at)?.contract.as_mut(),
-        Holder::Node(at) => contract_of_mut(pipeline.nodes.get_mut(at)?),
+        ContractHolder::Sink(at) => pipeline.sinks.get_mut(at)?.contract.as_mut(),
+        ContractHolder::Node(at) => contract_of_mut(pipeline.nodes.get_mut(at)?),
     };
     Some(&mut Arc::make_mut(binding?).contract)
 }
 
-fn sql_at(pipeline: &mut Pipeline, slot: Slot) -> Option<&mut String> {
+fn sql_at(pipeline: &mut Pipeline, slot: SqlSlot) -> Option<&mut String> {
     let node = match slot {
-        Slot::Check(at) => return Some(&mut pipeline.checks.get_mut(at)?.condition.sql),
-        Slot::Route(at) => {
+        SqlSlot::Check(at) => return Some(&mut pipeline.checks.get_mut(at)?.condition.sql),
+        SqlSlot::Route(at) => {
             return if let Route::When(sql) = &mut pipeline.sinks.get_mut(at)?.route {
                 Some(sql)
             } else {
                 None
             };
         }
-        Slot::Rule(holder, at) => {
+        SqlSlot::Rule(holder, at) => {
             return Some(&mut contract_at(pipeline, holder)?.rules.get_mut(at)?.sql);
         }
-        Slot::Guard(node, _)
-        | Slot::Action(node, ..)
-        | Slot::Promise(node, _)
-        | Slot::Query(node) => node,
+        SqlSlot::Guard(node, _)
+        | SqlSlot::Action(node, ..)
+        | SqlSlot::Promise(node, _)
+        | SqlSlot::Query(node) => node,
     };
     Some(match (&mut pipeline.nodes.get_mut(node)?.kind, slot) {
-        (NodeKind::Rows(rows), Slot::Guard(_, at)) => &mut rows.when.get_mut(at)?.sql,
-        (NodeKind::Rows(rows), Slot::Promise(_, at)) => &mut rows.then.get_mut(at)?.sql,
-        (NodeKind::Rows(rows), Slot::Action(_, action, at)) => {
+        (NodeKind::Rows(rows), SqlSlot::Guard(_, at)) => &mut rows.when.get_mut(at)?.sql,
+        (NodeKind::Rows(rows), SqlSlot::Promise(_, at)) => &mut rows.then.get_mut(at)?.sql,
+        (NodeKind::Rows(rows), SqlSlot::Action(_, action, at)) => {
             match rows.actions.get_mut(action)? {
                 RowAction::Assign(assignments) => &mut assignments.get_mut(at)?.1,
                 RowAction::DropWhere(sql) | RowAction::KeepWhere(sql) => sql,
                 _ => return None,
             }
         }
-        (NodeKind::Query(query), Slot::Promise(_, at)) => &mut query.then.get_mut(at)?.sql,
-        (NodeKind::Query(query), Slot::Query(_)) => &mut query.sql,
+        (NodeKind::Query(query), SqlSlot::Promise(_, at)) => &mut query.then.get_mut(at)?.sql,
+        (NodeKind::Query(query), SqlSlot::Query(_)) => &mut query.sql,
         _ => return None,
     })
 }
 
 /// The views of a query with their facts, also under the names of table parameters.
-pub(super) fn views(query: &QueryNode, facts: impl Fn(usize) -> Option<Facts>) -> Option<Views> {
-    let mut views: Views = query
+pub(super) fn views(
+    query: &QueryNode,
+    facts: impl Fn(usize) -> Option<RowFacts>,
+) -> Option<QueryViews> {
+    let mut views: QueryViews = query
         .views
         .iter()
         .map(|(name, node)| Some((name.clone(), facts(node.index())?)))
@@ -144,25 +147,25 @@ pub(super) fn views(query: &QueryNode, facts: impl Fn(usize) -> Option<Facts>) -
 }
 
 /// The facts of the rows of a query before its `@then`. `None` if it has a type error.
-pub(super) fn query_result(typer: Typer<'_>, sql: &str, views: &Views) -> Option<Facts> {
-    let tokens = Tokens::new(sql);
-    Scopes::new(typer, &tokens, views).result(typer, &tokens, &(0..tokens.len()), views)
+pub(super) fn query_result(typer: SqlTyper<'_>, sql: &str, views: &QueryViews) -> Option<RowFacts> {
+    let tokens = TokenizedSql::new(sql);
+    QueryScopes::new(typer, &tokens, views).result(typer, &tokens, &(0..tokens.len()), views)
 }
 
 /// The columns of a node. This is faster than [`output`]. `None` if it has a type error.
 fn columns(
     engine: &dyn SqlEngine,
     node: &Node,
-    facts: impl Fn(usize) -> Option<Facts>,
+    facts: impl Fn(usize) -> Option<RowFacts>,
 ) -> Option<Schema> {
     let NodeKind::Query(query) = &node.kind else {
         return Some(output(engine, node, facts)?.schema);
     };
-    let typer = Typer {
+    let typer = SqlTyper {
         engine,
         bindings: &query.bindings,
     };
-    let result = Facts::new(scopes::schema(typer, &query.sql, &views(query, facts)?)?);
+    let result = RowFacts::new(scopes::schema(typer, &query.sql, &views(query, facts)?)?);
     query
         .then
         .iter()
@@ -174,19 +177,19 @@ fn columns(
 pub(super) fn output(
     engine: &dyn SqlEngine,
     node: &Node,
-    facts: impl Fn(usize) -> Option<Facts>,
-) -> Option<Facts> {
+    facts: impl Fn(usize) -> Option<RowFacts>,
+) -> Option<RowFacts> {
     match &node.kind {
-        NodeKind::Source(_) => Some(Facts::of_types(&node.schema)),
+        NodeKind::Source(_) => Some(RowFacts::of_types(&node.schema)),
         NodeKind::Rows(rows) => facts(rows.input.index())?.through(
-            Typer {
+            SqlTyper {
                 engine,
                 bindings: &rows.bindings,
             },
             rows,
         ),
         NodeKind::Query(query) => {
-            let typer = Typer {
+            let typer = SqlTyper {
                 engine,
                 bindings: &query.bindings,
             };
@@ -203,12 +206,13 @@ pub(super) fn output(
 pub(super) fn mutate(
     engine: &dyn SqlEngine,
     original: &Pipeline,
-    edits: &[Edit],
+    edits: &[PipelineEdit],
 ) -> Option<Pipeline> {
     let mut mutant = original.clone();
     edits.iter().try_for_each(|edit| edit.apply(&mut mutant))?;
-    let plain =
-        |pipeline: &Pipeline, at: usize| Some(Facts::new(pipeline.nodes.get(at)?.schema.clone()));
+    let plain = |pipeline: &Pipeline, at: usize| {
+        Some(RowFacts::new(pipeline.nodes.get(at)?.schema.clone()))
+    };
     let types = |schema: &Schema| {
         schema
             .columns
@@ -235,7 +239,7 @@ pub(super) fn mutate(
             mutant.nodes.get_mut(at)?.schema = schema;
         }
     }
-    let typer = Typer {
+    let typer = SqlTyper {
         engine,
         bindings: &original.variables,
     };
@@ -280,8 +284,8 @@ fn check_contract(
                 (old, _) => old.is_none(),
             });
     let (rows, typer) = (
-        Facts::new(contract.schema()),
-        Typer {
+        RowFacts::new(contract.schema()),
+        SqlTyper {
             engine,
             bindings: &Bindings::new(),
         },
@@ -294,9 +298,9 @@ fn check_contract(
     .then_some(())
 }
 
-fn retype_sink(typer: Typer<'_>, sink: &mut SinkNode, new: &Schema, old: &Schema) -> Option<()> {
+fn retype_sink(typer: SqlTyper<'_>, sink: &mut SinkNode, new: &Schema, old: &Schema) -> Option<()> {
     if let Route::When(sql) = &sink.route {
-        Facts::new(new.clone())
+        RowFacts::new(new.clone())
             .is_condition(typer, sql)
             .then_some(())?;
     }

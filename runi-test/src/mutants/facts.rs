@@ -1,6 +1,6 @@
 //! What is known about all rows at one point of a pipeline. In case of doubt, nothing is known.
 
-use super::tokens::Tokens;
+use super::tokens::TokenizedSql;
 use runi_lang::check::is_never_null;
 use runi_model::contract::{Contract, Field, OnFail, Reference, ValueRange};
 use runi_model::ir::{RowAction, RowsNode};
@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 /// The engine, and the parameters of the SQL at hand.
 #[derive(Clone, Copy)]
-pub(super) struct Typer<'a> {
+pub(super) struct SqlTyper<'a> {
     pub(super) engine: &'a dyn SqlEngine,
     pub(super) bindings: &'a Bindings,
 }
 
 /// A condition that is false for no row.
 #[derive(Debug, Clone)]
-pub(super) struct Known {
+pub(super) struct KnownCondition {
     /// The text, the columns that it reads, and its parameters.
     written: Arc<(String, Schema, Bindings)>,
     /// The names that these columns have now.
@@ -41,9 +41,9 @@ pub(super) fn is_exact(ty: &DataType) -> bool {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Facts {
+pub(super) struct RowFacts {
     pub(super) schema: Schema,
-    pub(super) holds: Vec<Known>,
+    pub(super) holds: Vec<KnownCondition>,
     /// Columns, each with all texts that it can have.
     pub(super) texts: Vec<(String, Vec<String>)>,
     /// Columns with a `row_number`, each with the columns of its partition.
@@ -57,7 +57,7 @@ pub(super) struct Facts {
     pub(super) source_of: Option<String>,
 }
 
-impl Facts {
+impl RowFacts {
     pub(super) fn new(schema: Schema) -> Self {
         Self {
             schema,
@@ -65,32 +65,32 @@ impl Facts {
         }
     }
 
-    pub(super) fn typed(&self, typer: Typer<'_>, sql: &str) -> Option<TypedExpr> {
+    pub(super) fn typed(&self, typer: SqlTyper<'_>, sql: &str) -> Option<TypedExpr> {
         typer.engine.expr(sql, &self.schema, typer.bindings).ok()
     }
 
-    pub(super) fn form(&self, typer: Typer<'_>, sql: &str) -> Option<Canonical> {
+    pub(super) fn form(&self, typer: SqlTyper<'_>, sql: &str) -> Option<Canonical> {
         typer
             .engine
             .canonical_expr(sql, &self.schema, typer.bindings)
     }
 
-    pub(super) fn is_condition(&self, typer: Typer<'_>, sql: &str) -> bool {
+    pub(super) fn is_condition(&self, typer: SqlTyper<'_>, sql: &str) -> bool {
         self.typed(typer, sql)
             .is_some_and(|typed| matches!(typed.ty, DataType::Boolean | DataType::Null))
     }
 
-    pub(super) fn never_null(&self, typer: Typer<'_>, sql: &str) -> bool {
+    pub(super) fn never_null(&self, typer: SqlTyper<'_>, sql: &str) -> bool {
         self.typed(typer, sql).is_some_and(|typed| !typed.nullable)
     }
 
-    pub(super) fn can_fail(&self, typer: Typer<'_>, sql: &str) -> bool {
+    pub(super) fn can_fail(&self, typer: SqlTyper<'_>, sql: &str) -> bool {
         self.typed(typer, sql)
             .is_some_and(|typed| typed.fallible.is_some())
     }
 
-    pub(super) fn never_false(&self, typer: Typer<'_>, sql: &str) -> bool {
-        let tokens = Tokens::new(sql);
+    pub(super) fn never_false(&self, typer: SqlTyper<'_>, sql: &str) -> bool {
+        let tokens = TokenizedSql::new(sql);
         let alternatives = tokens.split(&(0..tokens.len()), &["or"]);
         if alternatives.len() > 1
             && alternatives
@@ -142,13 +142,13 @@ impl Facts {
     }
 
     /// Whether two values are never equal. A range proves `<` or `>`, and not `<>`.
-    pub(super) fn differ(&self, typer: Typer<'_>, one: &str, other: &str) -> bool {
+    pub(super) fn differ(&self, typer: SqlTyper<'_>, one: &str, other: &str) -> bool {
         ["<>", ">", "<"]
             .iter()
             .any(|sign| self.never_false(typer, &format!("({one}\n) {sign} ({other}\n)")))
     }
 
-    pub(super) fn always(&self, typer: Typer<'_>, sql: &str) -> bool {
+    pub(super) fn always(&self, typer: SqlTyper<'_>, sql: &str) -> bool {
         self.never_null(typer, sql) && self.never_false(typer, sql)
     }
 
@@ -165,18 +165,18 @@ impl Facts {
     }
 
     /// The facts of the rows for which a condition is true.
-    pub(super) fn assuming(self, typer: Typer<'_>, sql: &str) -> Self {
+    pub(super) fn assuming(self, typer: SqlTyper<'_>, sql: &str) -> Self {
         self.with_conditions(typer, sql, true)
     }
 
     /// The facts of the rows for which a condition is not false.
-    pub(super) fn promising(self, typer: Typer<'_>, sql: &str) -> Self {
+    pub(super) fn promising(self, typer: SqlTyper<'_>, sql: &str) -> Self {
         self.with_conditions(typer, sql, false)
     }
 
     /// Each part of an `and` is a fact of its own, so it outlives the columns of the others.
-    fn with_conditions(mut self, typer: Typer<'_>, sql: &str, is_true: bool) -> Self {
-        let tokens = Tokens::new(sql);
+    fn with_conditions(mut self, typer: SqlTyper<'_>, sql: &str, is_true: bool) -> Self {
+        let tokens = TokenizedSql::new(sql);
         for part in tokens.conjuncts(&(0..tokens.len())) {
             let sql = tokens.text(&part);
             let (Some(typed), Some(form)) = (self.typed(typer, sql), self.form(typer, sql)) else {
@@ -197,7 +197,7 @@ impl Facts {
                 .map(|(name, _)| (name.clone(), name.clone()))
                 .collect();
             let written = Arc::new((sql.to_owned(), Schema { columns }, typer.bindings.clone()));
-            self.holds.push(Known {
+            self.holds.push(KnownCondition {
                 written,
                 called,
                 conjuncts: form.conjuncts,
@@ -227,7 +227,7 @@ impl Facts {
     }
 
     /// The facts about the columns in these pairs, under the second name of each. It has no schema.
-    pub(super) fn renamed(&self, typer: Typer<'_>, pairs: &[(String, String)]) -> Self {
+    pub(super) fn renamed(&self, typer: SqlTyper<'_>, pairs: &[(String, String)]) -> Self {
         let new = |old: &String| {
             pairs
                 .iter()
@@ -235,7 +235,7 @@ impl Facts {
                 .map(|(_, new)| new.clone())
         };
         let all = |names: &Vec<String>| names.iter().map(new).collect::<Option<Vec<_>>>();
-        let known = |known: &Known| {
+        let known = |known: &KnownCondition| {
             let called: BTreeMap<_, _> = known
                 .called
                 .iter()
@@ -249,7 +249,7 @@ impl Facts {
                 .engine
                 .canonical_expr_as(sql, schema, &called, bindings)?
                 .conjuncts;
-            Some(Known {
+            Some(KnownCondition {
                 written: Arc::clone(&known.written),
                 called,
                 conjuncts,
@@ -297,7 +297,7 @@ impl Facts {
     }
 
     /// The facts of the rows that a contract lets pass.
-    pub(super) fn keeping(mut self, typer: Typer<'_>, contract: &Contract) -> Self {
+    pub(super) fn keeping(mut self, typer: SqlTyper<'_>, contract: &Contract) -> Self {
         let is_enforced =
             |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) != OnFail::Warn;
         self = self.with_values_in(|name| is_never_null(contract, name));
@@ -381,7 +381,7 @@ impl Facts {
     }
 
     /// The facts of the chosen rows after an action. `None` if it has a type error.
-    pub(super) fn after(&self, typer: Typer<'_>, action: &RowAction) -> Option<Self> {
+    pub(super) fn after(&self, typer: SqlTyper<'_>, action: &RowAction) -> Option<Self> {
         let mut next = self.clone().only(|name| !changes(action, name));
         let columns = &mut next.schema.columns;
         let all_exist = |names: &[String]| names.iter().all(|name| self.schema.get(name).is_some());
@@ -403,7 +403,7 @@ impl Facts {
                 for (name, sql) in assignments {
                     next = next.computed(typer, name, self, sql);
                     let (typed, quoted) = (self.typed(typer, sql)?, quote_name(name));
-                    let is_trimmed = sql.starts_with("trim(") && Tokens::new(sql).len() == 4;
+                    let is_trimmed = sql.starts_with("trim(") && TokenizedSql::new(sql).len() == 4;
                     // The expression would give the same value again.
                     if is_trimmed || typed.reads.iter().all(|(read, _)| !changes(action, read)) {
                         let same = if is_trimmed {
@@ -452,7 +452,7 @@ impl Facts {
     }
 
     /// The facts of the chosen rows of a step before each action, and after the last one. `None` if it has a type error.
-    pub(super) fn within(&self, typer: Typer<'_>, rows: &RowsNode) -> Option<Vec<Self>> {
+    pub(super) fn within(&self, typer: SqlTyper<'_>, rows: &RowsNode) -> Option<Vec<Self>> {
         if !rows
             .when
             .iter()
@@ -470,7 +470,7 @@ impl Facts {
     }
 
     /// The facts of all rows after a step, before its contract. `None` if it has a type error.
-    pub(super) fn through(&self, typer: Typer<'_>, rows: &RowsNode) -> Option<Self> {
+    pub(super) fn through(&self, typer: SqlTyper<'_>, rows: &RowsNode) -> Option<Self> {
         let mut chosen = self.within(typer, rows)?.pop()?;
         if !rows
             .then

@@ -1,7 +1,7 @@
 //! An expression of `group by` is repeated in its `select`. The query is valid only if all copies change together.
 
-use super::operators::Patch;
-use super::tokens::{Span, Tokens};
+use super::operators::SqlPatch;
+use super::tokens::{TokenRange, TokenizedSql};
 use runi_model::sql::same_tokens;
 
 /// Their arguments see single rows, so they do not depend on the groups.
@@ -20,7 +20,7 @@ const AGGREGATES: &[&str] = &[
 ];
 
 /// Makes each patch of a group change its copies too, and removes the patches of single copies.
-pub(super) fn link(tokens: &Tokens<'_>, patches: &mut Vec<Patch>) {
+pub(super) fn link(tokens: &TokenizedSql<'_>, patches: &mut Vec<SqlPatch>) {
     for at in
         (0..tokens.len()).filter(|at| (tokens.key(*at), tokens.key(at + 1)) == ("group", "by"))
     {
@@ -47,7 +47,7 @@ pub(super) fn link(tokens: &Tokens<'_>, patches: &mut Vec<Patch>) {
                 copies(tokens, group, &(groups.end..end)),
             ]
             .concat();
-            let is_in = |patch: &Patch, span: &Span| {
+            let is_in = |patch: &SqlPatch, span: &TokenRange| {
                 let bytes = tokens.bytes(span);
                 span.contains(&patch.at)
                     && bytes.start <= patch.bytes.start
@@ -74,7 +74,7 @@ pub(super) fn link(tokens: &Tokens<'_>, patches: &mut Vec<Patch>) {
 }
 
 /// The places in `area` that repeat a group. They do not overlap.
-fn copies(tokens: &Tokens<'_>, group: &Span, area: &Span) -> Vec<Span> {
+fn copies(tokens: &TokenizedSql<'_>, group: &TokenRange, area: &TokenRange) -> Vec<TokenRange> {
     let (mut copies, mut at) = (Vec::new(), area.start);
     while at + group.len() <= area.end {
         let span = at..at + group.len();

@@ -1,30 +1,30 @@
 //! Which columns of a `select` decide the values of others, through keys and the conditions of joins.
 
 use super::facts::is_exact;
-use super::select::Select;
-use super::tokens::Span;
+use super::select::SelectAnalysis;
+use super::tokens::TokenRange;
 use runi_model::schema::Column;
 use runi_model::sql::same_tokens;
 use runi_model::types::DataType;
 
 /// The position of a table in `from`, and one of its columns.
-pub(super) type Origin<'s> = (usize, &'s Column);
+pub(super) type FromColumn<'s> = (usize, &'s Column);
 
-fn has(columns: &[Origin<'_>], table: usize, name: &str) -> bool {
+fn has(columns: &[FromColumn<'_>], table: usize, name: &str) -> bool {
     columns
         .iter()
         .any(|(own, column)| *own == table && column.name == name)
 }
 
-impl<'s> Select<'s, '_> {
+impl<'s> SelectAnalysis<'s, '_> {
     /// Semi and anti joins add neither rows nor columns.
-    fn only_filters(&self, table: &Span) -> bool {
+    fn only_filters(&self, table: &TokenRange) -> bool {
         self.tokens.before(table.start) == "join"
             && matches!(self.tokens.before(table.start - 1), "semi" | "anti")
     }
 
     /// The column that an expression names.
-    pub(super) fn origin(&self, span: &Span) -> Option<Origin<'s>> {
+    pub(super) fn origin(&self, span: &TokenRange) -> Option<FromColumn<'s>> {
         let (qualifier, name) = self
             .tokens
             .column(span)
@@ -52,7 +52,7 @@ impl<'s> Select<'s, '_> {
     }
 
     /// Pairs of columns of which the first decides the second. For a left join, it decides only which row the join can find.
-    fn equalities(&self, with_left_joins: bool) -> Vec<(Origin<'s>, Origin<'s>)> {
+    fn equalities(&self, with_left_joins: bool) -> Vec<(FromColumn<'s>, FromColumn<'s>)> {
         let (tokens, mut pairs) = (self.tokens, Vec::new());
         for (at, table) in self
             .tables()
@@ -64,7 +64,8 @@ impl<'s> Select<'s, '_> {
                 at >= table.end || matches!(tokens.key(at), "on" | "using")
             });
             let equal =
-                |part: &Span| match (tokens.key(word), tokens.split(part, &["="]).as_slice()) {
+                |part: &TokenRange| match (tokens.key(word), tokens.split(part, &["="]).as_slice())
+                {
                     ("using", _) => Some((
                         self.origin(part).filter(|(left, _)| *left < at)?,
                         (at, self.view(table)?.1.schema.get(tokens.column(part)?.1)?),
@@ -86,7 +87,7 @@ impl<'s> Select<'s, '_> {
                 .filter_map(equal)
                 .filter(|(one, other)| one.1.ty == other.1.ty && is_exact(&one.1.ty))
             {
-                let counts = |(from, to): &(Origin<'s>, Origin<'s>)| {
+                let counts = |(from, to): &(FromColumn<'s>, FromColumn<'s>)| {
                     !self.is_outer(table) || (with_left_joins && to.0 == at && from.0 < at)
                 };
                 pairs.extend([(one, other), (other, one)].into_iter().filter(counts));
@@ -98,9 +99,9 @@ impl<'s> Select<'s, '_> {
     /// The columns that these decide, and whether they decide the row of each table.
     fn closure(
         &self,
-        mut known: Vec<Origin<'s>>,
+        mut known: Vec<FromColumn<'s>>,
         with_left_joins: bool,
-    ) -> (Vec<Origin<'s>>, bool) {
+    ) -> (Vec<FromColumn<'s>>, bool) {
         let (tables, pairs) = (self.tables(), self.equalities(with_left_joins));
         loop {
             let (mut found, mut has_all) = (Vec::new(), !tables.is_empty());
@@ -136,7 +137,7 @@ impl<'s> Select<'s, '_> {
         }
     }
 
-    fn origins(&self, expressions: &[Span]) -> Vec<Origin<'s>> {
+    fn origins(&self, expressions: &[TokenRange]) -> Vec<FromColumn<'s>> {
         expressions
             .iter()
             .filter_map(|span| self.origin(span))
@@ -144,13 +145,13 @@ impl<'s> Select<'s, '_> {
     }
 
     /// Whether these expressions include a key of the rows that it reads.
-    pub(super) fn has_key(&self, expressions: &[Span]) -> bool {
+    pub(super) fn has_key(&self, expressions: &[TokenRange]) -> bool {
         !self.unnests() && self.closure(self.origins(expressions), true).1
     }
 
     /// The expressions of `group by`, with the output columns that it names by position.
-    fn grouped(&self) -> Vec<Span> {
-        let by_position = |group: &Span| {
+    fn grouped(&self) -> Vec<TokenRange> {
+        let by_position = |group: &TokenRange| {
             self.items
                 .get(
                     self.tokens
@@ -168,9 +169,9 @@ impl<'s> Select<'s, '_> {
     }
 
     /// Whether no two rows have the same values in these columns, after `group by`.
-    pub(super) fn is_unique(&self, columns: Vec<Origin<'s>>) -> bool {
+    pub(super) fn is_unique(&self, columns: Vec<FromColumn<'s>>) -> bool {
         let known = self.closure(columns.clone(), false).0;
-        let is_decided = |group: &Span| {
+        let is_decided = |group: &TokenRange| {
             self.origin(group)
                 .is_some_and(|(table, column)| has(&known, table, &column.name))
         };
@@ -180,8 +181,8 @@ impl<'s> Select<'s, '_> {
     }
 
     /// Whether these expressions of a window tell all of its rows apart.
-    pub(super) fn has_no_ties(&self, expressions: &[Span]) -> bool {
-        let is_named = |group: &Span| {
+    pub(super) fn has_no_ties(&self, expressions: &[TokenRange]) -> bool {
+        let is_named = |group: &TokenRange| {
             expressions
                 .iter()
                 .any(|span| same_tokens(self.tokens.text(span), self.tokens.text(group)))
@@ -194,7 +195,7 @@ impl<'s> Select<'s, '_> {
     pub(super) fn has_one_value(
         &self,
         call: usize,
-        argument: &Span,
+        argument: &TokenRange,
         ty: Option<&DataType>,
     ) -> bool {
         let groups = self.grouped();

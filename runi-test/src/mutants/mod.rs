@@ -29,15 +29,15 @@ mod tokens;
 mod values;
 
 pub(crate) use contracts::without_comments;
-pub use report::{Counts, Report, Survivor, Untested};
+pub use report::{MutantCounts, Report, Survivor, Untested};
 
-use crate::case::Case;
+use crate::case::TestCase;
 use crate::fingerprint::Fingerprint;
 use crate::parallel;
 use crate::partition::Partition;
 use crate::report::{Outcome, TestResult};
 use crate::suite::{Definition, Selection, Suite, Test};
-use edit::{Edit, mutate};
+use edit::{PipelineEdit, mutate};
 use runi_lang::ast::StepDef;
 use runi_lang::check::ContractEntry;
 use runi_lang::workspace::manifest::PACKAGES;
@@ -45,37 +45,37 @@ use runi_model::diagnostic::render::LineIndex;
 use runi_model::diagnostics::run::{ENGINE_FAILED, IO_FAILED};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
-use sites::{Change, Finder, Site, Source};
+use sites::{MutationSite, PipelineSource, SiteFinder, SourceMutation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Instant;
 
 /// A pipeline with its tests: a scenario, or one example of a reusable step.
-struct Subject {
+struct MutationSubject {
     pipeline: Pipeline,
     /// Indices of tests.
     tests: Vec<usize>,
-    sites: Vec<Site>,
+    sites: Vec<MutationSite>,
     is_selected: bool,
 }
 
 /// What a mutant does to one subject.
 #[derive(Default)]
-struct Effect {
-    edits: Vec<Edit>,
+struct MutationEffect {
+    edits: Vec<PipelineEdit>,
     /// Whether some edit is not known to be equivalent.
     matters: bool,
 }
 
 /// A test that passes without mutants.
-struct Prepared {
+struct BaselineTest {
     name: String,
-    case: Case,
+    case: TestCase,
     /// Fast tests run first.
     nanos: u128,
 }
 
-enum Verdict {
+enum MutantVerdict {
     Caught,
     /// With the indices of the tests that passed.
     Survived(BTreeSet<usize>),
@@ -87,10 +87,10 @@ enum Verdict {
 /// The mutants of a workspace, ready to run.
 pub struct Mutants<'a> {
     suite: Suite<'a>,
-    subjects: Vec<Subject>,
-    tests: BTreeMap<usize, Prepared>,
+    subjects: Vec<MutationSubject>,
+    tests: BTreeMap<usize, BaselineTest>,
     /// The effects by the index of the subject.
-    mutants: Vec<(Change, BTreeMap<usize, Effect>)>,
+    mutants: Vec<(SourceMutation, BTreeMap<usize, MutationEffect>)>,
     untested: Vec<Untested>,
 }
 
@@ -108,10 +108,10 @@ impl<'a> Mutants<'a> {
         let tests = suite.tests(&Selection::default());
         let mut cases = BTreeMap::new();
         let mut subjects = subjects(&suite, selection, &tests, &mut cases);
-        let place = |site: &Site| (site.path.clone(), site.bytes.start, site.bytes.end);
+        let place = |site: &MutationSite| (site.path.clone(), site.bytes.start, site.bytes.end);
         let mut wanted = BTreeSet::new();
         for subject in &subjects {
-            let is_selected = |site: &&Site| {
+            let is_selected = |site: &&MutationSite| {
                 subject.is_selected
                     || site
                         .step
@@ -159,13 +159,14 @@ impl<'a> Mutants<'a> {
             .filter_map(|at| Some((*at, tests.get(*at)?)));
         let tests = prepare(&suite, needed.collect(), cases)?;
 
-        let sites: Vec<(usize, &Site)> = subjects
+        let sites: Vec<(usize, &MutationSite)> = subjects
             .iter()
             .enumerate()
             .flat_map(|(at, subject)| subject.sites.iter().map(move |site| (at, site)))
             .collect();
         let engine = suite.engine;
-        let mut mutants: BTreeMap<Change, BTreeMap<usize, Effect>> = BTreeMap::new();
+        let mut mutants: BTreeMap<SourceMutation, BTreeMap<usize, MutationEffect>> =
+            BTreeMap::new();
         for ((subject, _), mut variants) in
             sites.iter().zip(parallel::map(sites.iter(), |(_, site)| {
                 site.variants(engine)
@@ -174,7 +175,7 @@ impl<'a> Mutants<'a> {
             // Two operators can propose the same text.
             let mut seen = BTreeSet::new();
             variants.retain(|variant| {
-                seen.insert(Change {
+                seen.insert(SourceMutation {
                     operator: "",
                     ..variant.change.clone()
                 })
@@ -270,11 +271,11 @@ impl<'a> Mutants<'a> {
                 )
             };
             match verdict? {
-                Verdict::Caught => report.caught.push(shown(Vec::new())),
-                Verdict::Untested => report.counts.untested += 1,
-                Verdict::Equivalent => report.equivalent.push(shown(Vec::new())),
-                Verdict::Invalid => report.invalid.push(shown(Vec::new())),
-                Verdict::Survived(passed) => {
+                MutantVerdict::Caught => report.caught.push(shown(Vec::new())),
+                MutantVerdict::Untested => report.counts.untested += 1,
+                MutantVerdict::Equivalent => report.equivalent.push(shown(Vec::new())),
+                MutantVerdict::Invalid => report.invalid.push(shown(Vec::new())),
+                MutantVerdict::Survived(passed) => {
                     let names = passed
                         .iter()
                         .filter_map(|at| Some(tests.get(at)?.name.clone()))
@@ -290,7 +291,7 @@ impl<'a> Mutants<'a> {
             &report.invalid,
         ]
         .map(Vec::len);
-        report.counts = Counts {
+        report.counts = MutantCounts {
             caught,
             survived,
             equivalent,
@@ -306,11 +307,12 @@ fn subjects(
     suite: &Suite<'_>,
     selection: &Selection,
     tests: &[Test<'_>],
-    cases: &mut BTreeMap<usize, Case>,
-) -> Vec<Subject> {
+    cases: &mut BTreeMap<usize, TestCase>,
+) -> Vec<MutationSubject> {
     let lookup = suite.workspace.lookup();
-    let sites = |pipeline: &Pipeline, source: &Source<'_>| {
-        let mut sites = Finder::new(suite.workspace, &lookup, suite.engine, pipeline).find(source);
+    let sites = |pipeline: &Pipeline, source: &PipelineSource<'_>| {
+        let mut sites =
+            SiteFinder::new(suite.workspace, &lookup, suite.engine, pipeline).find(source);
         sites.retain(|site| !is_in_package(suite, &site.path));
         sites
     };
@@ -327,8 +329,8 @@ fn subjects(
             Definition::Synthetic(..) => {}
             Definition::StepExample(step, _) => {
                 let Ok(case) = suite.case(test) else { continue };
-                let sites = sites(&case.pipeline, &Source::Step(&test.path, step));
-                subjects.push(Subject {
+                let sites = sites(&case.pipeline, &PipelineSource::Step(&test.path, step));
+                subjects.push(MutationSubject {
                     pipeline: case.pipeline.clone(),
                     tests: vec![at],
                     sites,
@@ -349,12 +351,12 @@ fn subjects(
         else {
             continue;
         };
-        subjects.push(Subject {
+        subjects.push(MutationSubject {
             pipeline: pipeline.clone(),
             tests: of_scenarios
                 .remove(pipeline.slug.as_str())
                 .unwrap_or_default(),
-            sites: sites(pipeline, &Source::Scenario(scenario)),
+            sites: sites(pipeline, &PipelineSource::Scenario(scenario)),
             is_selected: selection.has_scenario(&pipeline.scenario),
         });
     }
@@ -376,7 +378,7 @@ fn untested_steps(
     suite: &Suite<'_>,
     selection: &Selection,
     known: &BTreeSet<Fingerprint>,
-    subjects: &[Subject],
+    subjects: &[MutationSubject],
 ) -> Vec<Untested> {
     let (lookup, mut untested) = (suite.workspace.lookup(), Vec::new());
     let tested = subjects
@@ -427,9 +429,9 @@ fn parts(step: &StepDef, text: &str) -> impl Iterator<Item = Fingerprint> {
 fn prepare(
     suite: &Suite<'_>,
     tests: BTreeMap<usize, &Test<'_>>,
-    mut cases: BTreeMap<usize, Case>,
-) -> Result<BTreeMap<usize, Prepared>, Vec<TestResult>> {
-    let cases: Vec<Option<Case>> = tests
+    mut cases: BTreeMap<usize, TestCase>,
+) -> Result<BTreeMap<usize, BaselineTest>, Vec<TestResult>> {
+    let cases: Vec<Option<TestCase>> = tests
         .iter()
         .map(|(at, test)| cases.remove(at).or_else(|| suite.case(test).ok()))
         .collect();
@@ -442,7 +444,7 @@ fn prepare(
         if let Some((case, nanos)) = case.zip(nanos) {
             prepared.insert(
                 at,
-                Prepared {
+                BaselineTest {
                     name: test.name.clone(),
                     case,
                     nanos,
@@ -463,12 +465,12 @@ fn prepare(
 fn judge(
     engine: &dyn SqlEngine,
     contracts: &[ContractEntry],
-    subjects: &[Subject],
-    tests: &BTreeMap<usize, Prepared>,
-    effects: &BTreeMap<usize, Effect>,
-) -> Result<Verdict, String> {
+    subjects: &[MutationSubject],
+    tests: &BTreeMap<usize, BaselineTest>,
+    effects: &BTreeMap<usize, MutationEffect>,
+) -> Result<MutantVerdict, String> {
     if effects.values().all(|effect| !effect.matters) {
-        return Ok(Verdict::Equivalent);
+        return Ok(MutantVerdict::Equivalent);
     }
     let mut runs = Vec::new();
     for (subject, effect) in effects
@@ -477,7 +479,7 @@ fn judge(
         .filter_map(|(at, effect)| Some((subjects.get(*at)?, effect)))
     {
         let Some(pipeline) = mutate(engine, &subject.pipeline, &effect.edits) else {
-            return Ok(Verdict::Invalid);
+            return Ok(MutantVerdict::Invalid);
         };
         runs.extend(
             subject
@@ -498,12 +500,12 @@ fn judge(
             Outcome::Broken { message } if message.starts_with(ENGINE_FAILED.id) => {
                 is_invalid = true
             }
-            _ => return Ok(Verdict::Caught),
+            _ => return Ok(MutantVerdict::Caught),
         }
     }
     Ok(match (is_invalid, runs.is_empty()) {
-        (true, _) => Verdict::Invalid,
-        (_, true) => Verdict::Untested,
-        _ => Verdict::Survived(runs.iter().map(|(at, ..)| *at).collect()),
+        (true, _) => MutantVerdict::Invalid,
+        (_, true) => MutantVerdict::Untested,
+        _ => MutantVerdict::Survived(runs.iter().map(|(at, ..)| *at).collect()),
     })
 }

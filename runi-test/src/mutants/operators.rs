@@ -1,27 +1,27 @@
 //! The changes of an SQL text. An operator may propose a text that is not valid, because each mutant is type-checked.
 
-use super::claims::{self, Claim, about_equal_values, window_keys};
+use super::claims::{self, EquivalenceClaim, about_equal_values, window_keys};
 use super::groups;
 use super::literals::{likeness, next_number, other_day};
-use super::scopes::Scopes;
-use super::select::Select;
-use super::tokens::{BETWEEN_AND, Kind, Span, Tokens};
+use super::scopes::QueryScopes;
+use super::select::SelectAnalysis;
+use super::tokens::{BETWEEN_AND, MutationTokenKind, TokenRange, TokenizedSql};
 use runi_model::sql::quote_name;
 use std::ops::Range;
 
 /// A change of an SQL text.
-pub(super) struct Patch {
+pub(super) struct SqlPatch {
     pub(super) operator: &'static str,
     /// The token that caused it.
     pub(super) at: usize,
     pub(super) bytes: Range<usize>,
     pub(super) replacement: String,
-    pub(super) harmless_if: Option<Claim>,
+    pub(super) harmless_if: Option<EquivalenceClaim>,
     /// The copies of a grouped expression, which change with it.
     pub(super) copies: Vec<(Range<usize>, String)>,
 }
 
-impl Patch {
+impl SqlPatch {
     pub(super) fn apply(&self, sql: &str) -> String {
         let mut edits = self.copies.clone();
         edits.push((self.bytes.clone(), self.replacement.clone()));
@@ -64,10 +64,10 @@ const SWAPS: &[(&str, &str, &str)] = &[
 /// The tokens that end a comparison.
 const LOGICAL: &[&str] = &["and", "or"];
 
-pub(super) fn patches(tokens: &Tokens<'_>, scopes: &Scopes) -> Vec<Patch> {
+pub(super) fn patches(tokens: &TokenizedSql<'_>, scopes: &QueryScopes) -> Vec<SqlPatch> {
     let mut patches = Vec::new();
     for at in 0..tokens.len() {
-        let mut place = Place {
+        let mut place = TokenCursor {
             tokens,
             at,
             patches: &mut patches,
@@ -88,23 +88,23 @@ pub(super) fn patches(tokens: &Tokens<'_>, scopes: &Scopes) -> Vec<Patch> {
 }
 
 /// One token, at which operators look.
-struct Place<'p, 't> {
-    tokens: &'p Tokens<'t>,
+struct TokenCursor<'p, 't> {
+    tokens: &'p TokenizedSql<'t>,
     at: usize,
-    patches: &'p mut Vec<Patch>,
+    patches: &'p mut Vec<SqlPatch>,
 }
 
-impl Place<'_, '_> {
+impl TokenCursor<'_, '_> {
     fn replace(
         &mut self,
         operator: &'static str,
-        span: &Span,
+        span: &TokenRange,
         replacement: impl Into<String>,
-        harmless_if: Option<Claim>,
+        harmless_if: Option<EquivalenceClaim>,
     ) {
         if !span.is_empty() {
             let (bytes, replacement) = (self.tokens.bytes(span), replacement.into());
-            self.patches.push(Patch {
+            self.patches.push(SqlPatch {
                 operator,
                 at: self.at,
                 bytes,
@@ -120,7 +120,7 @@ impl Place<'_, '_> {
         &mut self,
         operator: &'static str,
         replacement: impl Into<String>,
-        harmless_if: Option<Claim>,
+        harmless_if: Option<EquivalenceClaim>,
     ) {
         self.replace(operator, &(self.at..self.at + 1), replacement, harmless_if);
     }
@@ -130,7 +130,7 @@ impl Place<'_, '_> {
         &mut self,
         operator: &'static str,
         replacement: &str,
-        mut claims: Vec<Claim>,
+        mut claims: Vec<EquivalenceClaim>,
     ) {
         let (tokens, at) = (self.tokens, self.at);
         let span = tokens.around(at, LOGICAL);
@@ -139,8 +139,11 @@ impl Place<'_, '_> {
             tokens.text(&(span.start..at)),
             tokens.text(&(at + 1..span.end))
         );
-        claims.push(Claim::Agree(tokens.text(&span).to_owned(), changed));
-        self.swap(operator, replacement, Some(Claim::Any(claims)));
+        claims.push(EquivalenceClaim::Agree(
+            tokens.text(&span).to_owned(),
+            changed,
+        ));
+        self.swap(operator, replacement, Some(EquivalenceClaim::Any(claims)));
     }
 
     fn comparison(&mut self) {
@@ -174,7 +177,7 @@ impl Place<'_, '_> {
         for (above, below, limit, old, new) in
             [(">", "<=", low, ">=", ">"), (">=", "<", high, "<=", "<")]
         {
-            let claim = Claim::Agree(
+            let claim = EquivalenceClaim::Agree(
                 format!("{value} {old} {limit}"),
                 format!("{value} {new} {limit}"),
             );
@@ -217,7 +220,7 @@ impl Place<'_, '_> {
                     "drop-condition",
                     &span,
                     "true",
-                    Some(Claim::Always(tokens.text(&span).to_owned())),
+                    Some(EquivalenceClaim::Always(tokens.text(&span).to_owned())),
                 );
             }
         }
@@ -226,7 +229,8 @@ impl Place<'_, '_> {
         }
         let chain = tokens.around(at, if key == "and" { &["or"] } else { &[] });
         let parts = tokens.split(&chain, &[key]);
-        let all_hold = (key == "and").then(|| Claim::Always(tokens.text(&chain).to_owned()));
+        let all_hold =
+            (key == "and").then(|| EquivalenceClaim::Always(tokens.text(&chain).to_owned()));
         self.swap("logical", if key == "and" { "or" } else { "and" }, all_hold);
         // The first `and` of a chain handles all of its parts.
         if parts.first().is_none_or(|first| first.end != at) {
@@ -241,7 +245,7 @@ impl Place<'_, '_> {
                         tokens.before(chain.start),
                         "where" | "having" | "qualify" | "on"
                     );
-                Claim::Implied {
+                EquivalenceClaim::Implied {
                     parts: parts
                         .iter()
                         .map(|part| tokens.text(part).to_owned())
@@ -250,7 +254,7 @@ impl Place<'_, '_> {
                     is_filter,
                 }
             } else {
-                Claim::Always(format!("not ({})", tokens.text(part)))
+                EquivalenceClaim::Always(format!("not ({})", tokens.text(part)))
             };
             let removed = if number + 1 < parts.len() {
                 part.start..part.end + 1
@@ -284,7 +288,7 @@ impl Place<'_, '_> {
         match (tokens.kind(at), tokens.key(at)) {
             (_, "true") => self.swap("literal", "false", None),
             (_, "false") => self.swap("literal", "true", None),
-            (Some(Kind::Number), _) if !self.is_no_value() => {
+            (Some(MutationTokenKind::Number), _) if !self.is_no_value() => {
                 if let Some(next) = next_number(text) {
                     let places = tokens
                         .parent(at)
@@ -300,7 +304,7 @@ impl Place<'_, '_> {
                     );
                 }
             }
-            (Some(Kind::Text), _) if !self.is_no_value() => {
+            (Some(MutationTokenKind::Text), _) if !self.is_no_value() => {
                 let inner = text
                     .get(1..text.len().saturating_sub(1))
                     .unwrap_or_default();
@@ -366,20 +370,20 @@ impl Place<'_, '_> {
             let window = tokens
                 .inside(whole.end + 1)
                 .filter(|_| other.ends_with("rank"));
-            let mut claims: Vec<Claim> = window
+            let mut claims: Vec<EquivalenceClaim> = window
                 .iter()
-                .map(|window| Claim::NoTies(window_keys(tokens, window)))
+                .map(|window| EquivalenceClaim::NoTies(window_keys(tokens, window)))
                 .collect();
             claims.extend(
                 window
                     .filter(|_| name != "row_number")
-                    .map(|window| Claim::OnlyFirst(window.end + 1)),
+                    .map(|window| EquivalenceClaim::OnlyFirst(window.end + 1)),
             );
             claims.extend(
                 (*operator == "aggregate" && !tokens.is_modifier(whole.end))
-                    .then(|| Claim::OneValue(inside.clone())),
+                    .then(|| EquivalenceClaim::OneValue(inside.clone())),
             );
-            self.swap(operator, *other, Some(Claim::Any(claims)));
+            self.swap(operator, *other, Some(EquivalenceClaim::Any(claims)));
         }
         let Some(first) = arguments.first() else {
             return;
@@ -393,7 +397,7 @@ impl Place<'_, '_> {
         } else {
             format!("({value})")
         };
-        let returns = |inner: Claim| Claim::Returns {
+        let returns = |inner: EquivalenceClaim| EquivalenceClaim::Returns {
             call: tokens.text(&whole).to_owned(),
             value: value.to_owned(),
             inner: Box::new(inner),
@@ -404,7 +408,7 @@ impl Place<'_, '_> {
                     "aggregate",
                     first,
                     "*",
-                    Some(Claim::NotNull(value.to_owned())),
+                    Some(EquivalenceClaim::NotNull(value.to_owned())),
                 );
             }
             "coalesce" | "ifnull" | "nvl" => {
@@ -412,7 +416,7 @@ impl Place<'_, '_> {
                     "coalesce",
                     &whole,
                     operand,
-                    Some(returns(Claim::NotNull(value.to_owned()))),
+                    Some(returns(EquivalenceClaim::NotNull(value.to_owned()))),
                 );
                 if let Some(second) = arguments.get(1) {
                     self.replace(
@@ -427,11 +431,11 @@ impl Place<'_, '_> {
                 "function",
                 &whole,
                 operand,
-                Some(Claim::NeverFalse(format!("({value}) >= 0"))),
+                Some(EquivalenceClaim::NeverFalse(format!("({value}) >= 0"))),
             ),
             "nullif" => {
                 let claim = arguments.get(1).map(|other| {
-                    returns(Claim::Differ(
+                    returns(EquivalenceClaim::Differ(
                         value.to_owned(),
                         tokens.text(other).to_owned(),
                     ))
@@ -457,7 +461,7 @@ impl Place<'_, '_> {
                 "case",
                 &(branch.start - 1..branch.end),
                 "",
-                Some(Claim::NeverFalse(format!("not ({condition})"))),
+                Some(EquivalenceClaim::NeverFalse(format!("not ({condition})"))),
             );
         }
         if let Some(otherwise) = parts
@@ -472,7 +476,7 @@ impl Place<'_, '_> {
                 "case",
                 otherwise,
                 "null",
-                Some(Claim::Exhaustive(conditions)),
+                Some(EquivalenceClaim::Exhaustive(conditions)),
             );
         }
     }
@@ -495,25 +499,33 @@ impl Place<'_, '_> {
                     } else {
                         "left join"
                     };
-                    let claim =
-                        (!matches!(tokens.key(start), "right" | "full")).then_some(Claim::Partners);
+                    let claim = (!matches!(tokens.key(start), "right" | "full"))
+                        .then_some(EquivalenceClaim::Partners);
                     self.replace("join-type", &(start..at + 1), other, claim);
                 }
             }
-            "union" if next == "all" => {
-                self.replace("union", &two, "union", Some(Claim::DisjointParts))
-            }
-            "union" if next == "distinct" => {
-                self.replace("union", &two, "union all", Some(Claim::DisjointParts))
-            }
-            "union" => self.swap("union", "union all", Some(Claim::DisjointParts)),
+            "union" if next == "all" => self.replace(
+                "union",
+                &two,
+                "union",
+                Some(EquivalenceClaim::DisjointParts),
+            ),
+            "union" if next == "distinct" => self.replace(
+                "union",
+                &two,
+                "union all",
+                Some(EquivalenceClaim::DisjointParts),
+            ),
+            "union" => self.swap("union", "union all", Some(EquivalenceClaim::DisjointParts)),
             "intersect" => self.swap("union", "except", None),
             "except" if tokens.before(at) != "*" => self.swap("union", "intersect", None),
             "distinct" if tokens.is_clause(at) && next != "on" && tokens.before(at) != "union" => {
                 let function = tokens.parent(at).map_or("", |open| tokens.before(open));
                 let claim = match tokens.before(at) {
-                    "select" => Claim::UniqueRows,
-                    _ => Claim::Key(tokens.split(&(at + 1..tokens.end(at, |_| false)), &[","])),
+                    "select" => EquivalenceClaim::UniqueRows,
+                    _ => EquivalenceClaim::Key(
+                        tokens.split(&(at + 1..tokens.end(at, |_| false)), &[","]),
+                    ),
                 };
                 let counts_rows = |at: usize| {
                     matches!(
@@ -528,7 +540,7 @@ impl Place<'_, '_> {
                     self.swap("distinct", "", Some(claim));
                 }
             }
-            "limit" if tokens.kind(at + 1) != Some(Kind::Symbol) => {
+            "limit" if tokens.kind(at + 1) != Some(MutationTokenKind::Symbol) => {
                 self.replace("limit", &two, "", None)
             }
             "partition" if next == "by" => {
@@ -570,8 +582,8 @@ impl Place<'_, '_> {
             let window = tokens
                 .parent(at)
                 .filter(|open| tokens.before(*open) == "over" && tokens.key(end) != "range");
-            let claim =
-                window.map(|open| Claim::NoTies(window_keys(tokens, &(open + 1..item.start))));
+            let claim = window
+                .map(|open| EquivalenceClaim::NoTies(window_keys(tokens, &(open + 1..item.start))));
             match tokens.key(after) {
                 "asc" => self.replace("order", &(after..after + 1), "desc", claim),
                 "desc" => self.replace("order", &(after..after + 1), "asc", claim),
@@ -586,7 +598,7 @@ impl Place<'_, '_> {
     }
 
     /// Replaces `view.column` by the most similar other column that the text reads from this view, or that it defines for it.
-    fn column(&mut self, scopes: &Scopes) {
+    fn column(&mut self, scopes: &QueryScopes) {
         let (tokens, at) = (self.tokens, self.at);
         let Some((Some(view), name)) = tokens.column(&(at..at + 3)) else {
             return;
@@ -602,7 +614,8 @@ impl Place<'_, '_> {
                 }
                 _ => None,
             });
-        let table = Select::around(tokens, scopes, at).and_then(|select| select.table(view));
+        let table =
+            SelectAnalysis::around(tokens, scopes, at).and_then(|select| select.table(view));
         let find = |name: &str| table.and_then(|(facts, _)| facts.schema.get(name));
         let defined = table
             .iter()
@@ -638,7 +651,8 @@ impl Place<'_, '_> {
                 tokens.text(&(span.start..at + 2)),
                 tokens.text(&(at + 3..span.end))
             );
-            let claim = Claim::Always(format!("({}) and ({changed})", tokens.text(&span)));
+            let claim =
+                EquivalenceClaim::Always(format!("({}) and ({changed})", tokens.text(&span)));
             self.replace("column", &(at + 2..at + 3), written, Some(claim));
         }
     }

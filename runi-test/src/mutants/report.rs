@@ -1,6 +1,6 @@
 //! The result of mutation testing, and its output as text.
 
-use super::sites::Change;
+use super::sites::SourceMutation;
 use runi_model::text::plural;
 use serde::Serialize;
 use std::fmt::{self, Write as _};
@@ -8,7 +8,7 @@ use std::fmt::{self, Write as _};
 /// It has text of source files, and never values of rows.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    pub counts: Counts,
+    pub counts: MutantCounts,
     /// In the order of their files and places.
     pub survivors: Vec<Survivor>,
     pub untested: Vec<Untested>,
@@ -22,7 +22,7 @@ pub struct Report {
 
 /// The number of mutants with each result.
 #[derive(Debug, Default, Serialize)]
-pub struct Counts {
+pub struct MutantCounts {
     /// A test noticed them.
     pub caught: usize,
     pub survived: usize,
@@ -34,7 +34,7 @@ pub struct Counts {
     pub invalid: usize,
 }
 
-impl fmt::Display for Counts {
+impl fmt::Display for MutantCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             caught,
@@ -80,7 +80,7 @@ pub struct Untested {
 
 impl Survivor {
     /// `text` is that of the file.
-    pub(super) fn new(change: &Change, text: &str, tests: Vec<String>) -> Self {
+    pub(super) fn new(change: &SourceMutation, text: &str, tests: Vec<String>) -> Self {
         let [head, original, tail] = [
             0..change.start,
             change.start..change.end,

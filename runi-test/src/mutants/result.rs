@@ -1,25 +1,25 @@
 //! What the expressions of a `select` know about their rows, and what is known about its result.
 
 use super::clause::without_qualifier;
-use super::facts::{Facts, Typer};
-use super::keys::Origin;
-use super::select::Select;
-use super::tokens::{Span, Tokens};
-use super::values::Sign;
+use super::facts::{RowFacts, SqlTyper};
+use super::keys::FromColumn;
+use super::select::SelectAnalysis;
+use super::tokens::{TokenRange, TokenizedSql};
+use super::values::ValueSign;
 use runi_model::schema::{Column, Schema};
 use runi_model::types::DataType;
 
 /// One view of a `select`, beside a column for each of its aggregates.
 #[derive(Clone, Default)]
-pub(super) struct Rows<'t> {
-    pub(super) facts: Facts,
+pub(super) struct AggregatedView<'t> {
+    pub(super) facts: RowFacts,
     alias: &'t str,
     /// The text of each aggregate. Its column has its position as a name.
     aggregates: Vec<&'t str>,
 }
 
-impl Rows<'_> {
-    pub(super) fn new(facts: Facts) -> Self {
+impl AggregatedView<'_> {
+    pub(super) fn new(facts: RowFacts) -> Self {
         Self {
             facts,
             ..Self::default()
@@ -28,7 +28,7 @@ impl Rows<'_> {
 
     /// An expression of the `select`, as one over the columns of the facts.
     pub(super) fn local(&self, sql: &str) -> String {
-        let (tokens, mut text) = (Tokens::new(sql), sql.to_owned());
+        let (tokens, mut text) = (TokenizedSql::new(sql), sql.to_owned());
         for call in aggregates(&tokens, &(0..tokens.len())).iter().rev() {
             if let Some(number) = self
                 .aggregates
@@ -41,7 +41,7 @@ impl Rows<'_> {
         without_qualifier(&text, self.alias)
     }
 
-    pub(super) fn assuming(self, typer: Typer<'_>, sql: &str) -> Self {
+    pub(super) fn assuming(self, typer: SqlTyper<'_>, sql: &str) -> Self {
         let sql = self.local(sql);
         Self {
             facts: self.facts.assuming(typer, &sql),
@@ -53,7 +53,7 @@ impl Rows<'_> {
     /// and then the parts from there on come too late.
     pub(super) fn others<'p>(
         &self,
-        typer: Typer<'_>,
+        typer: SqlTyper<'_>,
         parts: &'p [String],
         own: usize,
     ) -> Vec<&'p str> {
@@ -70,9 +70,9 @@ impl Rows<'_> {
     }
 
     /// The rows for which a condition is not true.
-    pub(super) fn without(self, typer: Typer<'_>, sql: &str) -> Self {
+    pub(super) fn without(self, typer: SqlTyper<'_>, sql: &str) -> Self {
         let sql = self.local(sql);
-        let tokens = Tokens::new(&sql);
+        let tokens = TokenizedSql::new(&sql);
         let parts = tokens.conjuncts(&(0..tokens.len()));
         let open: Vec<&str> = parts
             .iter()
@@ -88,7 +88,7 @@ impl Rows<'_> {
 }
 
 /// The calls of aggregates that see all rows of a group, outside of subqueries.
-fn aggregates(tokens: &Tokens<'_>, area: &Span) -> Vec<Span> {
+fn aggregates(tokens: &TokenizedSql<'_>, area: &TokenRange) -> Vec<TokenRange> {
     let (mut calls, mut at) = (Vec::new(), area.start);
     while at < area.end {
         let is_named = matches!(tokens.key(at), "count" | "sum" | "avg" | "min" | "max")
@@ -107,9 +107,9 @@ fn aggregates(tokens: &Tokens<'_>, area: &Span) -> Vec<Span> {
     calls
 }
 
-impl<'s, 't> Select<'s, 't> {
+impl<'s, 't> SelectAnalysis<'s, 't> {
     /// The rows that the expression at a token sees, once for each view.
-    pub(super) fn rows(&self, typer: Typer<'_>, at: usize) -> Vec<Rows<'t>> {
+    pub(super) fn rows(&self, typer: SqlTyper<'_>, at: usize) -> Vec<AggregatedView<'t>> {
         let mut views = self.views_at(at);
         // The condition of a left join sees its right side before the join adds nulls.
         let own = self
@@ -117,7 +117,7 @@ impl<'s, 't> Select<'s, 't> {
             .into_iter()
             .find(|table| table.contains(&at) && self.is_outer(table));
         views.extend(own.and_then(|table| self.view(&table)));
-        let rows = views.into_iter().map(|(alias, facts)| Rows {
+        let rows = views.into_iter().map(|(alias, facts)| AggregatedView {
             facts: facts.clone(),
             alias,
             aggregates: Vec::new(),
@@ -125,17 +125,17 @@ impl<'s, 't> Select<'s, 't> {
         if (self.from.start..=self.filter.end).contains(&at) {
             return rows.collect();
         }
-        let mut rows: Vec<Rows<'t>> = rows
+        let mut rows: Vec<AggregatedView<'t>> = rows
             .map(|rows| rows.assuming(typer, self.tokens.text(&self.filter)))
             .collect();
         let calls = aggregates(self.tokens, &self.whole);
-        let known: Vec<Facts> = calls
+        let known: Vec<RowFacts> = calls
             .iter()
             .enumerate()
             .filter_map(|(number, call)| self.aggregate(typer, &rows, call, format!("#{number}")))
             .collect();
         if rows.is_empty() {
-            rows.push(Rows::default());
+            rows.push(AggregatedView::default());
         }
         for rows in &mut rows {
             rows.aggregates = calls.iter().map(|call| self.tokens.text(call)).collect();
@@ -153,11 +153,11 @@ impl<'s, 't> Select<'s, 't> {
     /// The facts of one column with the value of an aggregate.
     fn aggregate(
         &self,
-        typer: Typer<'_>,
-        rows: &[Rows<'t>],
-        call: &Span,
+        typer: SqlTyper<'_>,
+        rows: &[AggregatedView<'t>],
+        call: &TokenRange,
         name: String,
-    ) -> Option<Facts> {
+    ) -> Option<RowFacts> {
         let tokens = self.tokens;
         let (function, start) = (tokens.key(call.start), call.start + 2);
         let argument =
@@ -169,7 +169,7 @@ impl<'s, 't> Select<'s, 't> {
         let has_value = self.is_grouped()
             && (argument == "*" || found.as_ref().is_some_and(|(_, typed)| !typed.nullable));
         let column = |ty, nullable| {
-            Facts::new(Schema {
+            RowFacts::new(Schema {
                 columns: vec![Column {
                     name: name.clone(),
                     ty,
@@ -179,9 +179,9 @@ impl<'s, 't> Select<'s, 't> {
         };
         if function == "count" {
             let sign = if has_value {
-                Sign::Positive
+                ValueSign::Positive
             } else {
-                Sign::NotNegative
+                ValueSign::NotNegative
             };
             return Some(column(DataType::Int64, false).signed(typer, &name, Some(sign)));
         }
@@ -206,7 +206,7 @@ impl<'s, 't> Select<'s, 't> {
                 let sign = if function == "sum" {
                     sign
                 } else {
-                    sign.min(Some(Sign::NotNegative))
+                    sign.min(Some(ValueSign::NotNegative))
                 };
                 column(query.ok()?.columns.into_iter().next()?.ty, !has_value)
                     .signed(typer, &name, sign)
@@ -222,7 +222,7 @@ impl<'s, 't> Select<'s, 't> {
     }
 
     /// The name of an output column that is not a `*`.
-    pub(super) fn name(&self, item: &Span) -> Option<&'t str> {
+    pub(super) fn name(&self, item: &TokenRange) -> Option<&'t str> {
         if self.tokens.key(item.end) == "as" {
             self.tokens.name(item.end + 1)
         } else {
@@ -231,7 +231,7 @@ impl<'s, 't> Select<'s, 't> {
     }
 
     /// The columns of its tables that are output columns, with their new names.
-    fn passed(&self) -> Vec<(Origin<'s>, String)> {
+    fn passed(&self) -> Vec<(FromColumn<'s>, String)> {
         let mut passed = Vec::new();
         for item in &self.items {
             passed.extend(self.origin(item).zip(self.name(item).map(str::to_owned)));
@@ -257,8 +257,8 @@ impl<'s, 't> Select<'s, 't> {
     }
 
     /// The facts of its result, which has this schema.
-    pub(super) fn result(&self, typer: Typer<'_>, schema: Schema) -> Facts {
-        let (tokens, mut result) = (self.tokens, Facts::new(schema.clone()));
+    pub(super) fn result(&self, typer: SqlTyper<'_>, schema: Schema) -> RowFacts {
+        let (tokens, mut result) = (self.tokens, RowFacts::new(schema.clone()));
         let mut rows = self.rows(typer, self.whole.start);
         let having = tokens.end(self.whole.start, |at| {
             at >= self.whole.end || tokens.key(at) == "having"
@@ -369,18 +369,22 @@ impl<'s, 't> Select<'s, 't> {
             key.iter()
                 .all(|name| schema.get(name).is_some_and(|column| !column.nullable))
         });
-        Facts { keys, ..result }
+        RowFacts { keys, ..result }
     }
 
     /// For `row_number() over (partition by …)`, the output columns of the partition.
-    fn partition(&self, call: &Span, passed: &[(Origin<'s>, String)]) -> Option<Vec<String>> {
+    fn partition(
+        &self,
+        call: &TokenRange,
+        passed: &[(FromColumn<'s>, String)],
+    ) -> Option<Vec<String>> {
         let tokens = self.tokens;
         let is_numbering = [0, 3, 5].map(|ahead| tokens.key(call.start + ahead))
             == ["row_number", "over", "partition"];
         let window = tokens
             .inside(call.start + 4)
             .filter(|window| is_numbering && window.end + 1 == call.end && !self.unnests())?;
-        let name = |span: &Span| {
+        let name = |span: &TokenRange| {
             let origin = self.origin(span)?;
             passed
                 .iter()
@@ -413,7 +417,7 @@ impl<'s, 't> Select<'s, 't> {
         let is_table = is_named
             || Self::around(tokens, self.scopes, open)
                 .is_some_and(|outer| outer.tables().iter().any(|table| table.start == open));
-        let by_position = |group: &Span| self.origin(group).is_none() && group.len() == 1;
+        let by_position = |group: &TokenRange| self.origin(group).is_none() && group.len() == 1;
         let shapes_rows = self.is_distinct || self.unnests() || self.groups.iter().any(by_position);
         let may_read = |other: usize| {
             let is_own = self.whole.contains(&other);

@@ -1,30 +1,36 @@
 //! The tables that each `select` of a query can read: the views of the step, the tables of `with`, and subqueries.
 
 use super::clause::schemas;
-use super::facts::{Facts, Typer};
-use super::select::{Select, Views};
-use super::tokens::{Span, Tokens};
+use super::facts::{RowFacts, SqlTyper};
+use super::select::{QueryViews, SelectAnalysis};
+use super::tokens::{TokenRange, TokenizedSql};
 use runi_model::schema::{Column, Schema};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
-pub(super) struct Scopes {
+pub(super) struct QueryScopes {
     /// By the token `select`.
-    pub(super) views: BTreeMap<usize, Views>,
+    pub(super) views: BTreeMap<usize, QueryViews>,
     /// The subqueries in `from`, by their `(`.
-    pub(super) subqueries: BTreeMap<usize, Facts>,
+    pub(super) subqueries: BTreeMap<usize, RowFacts>,
     /// The names of the tables of `with`.
     pub(super) defined: BTreeSet<String>,
 }
 
-impl Scopes {
-    pub(super) fn new(typer: Typer<'_>, tokens: &Tokens<'_>, views: &Views) -> Self {
+impl QueryScopes {
+    pub(super) fn new(typer: SqlTyper<'_>, tokens: &TokenizedSql<'_>, views: &QueryViews) -> Self {
         let mut scopes = Self::default();
         scopes.enter(typer, tokens, &(0..tokens.len()), views);
         scopes
     }
 
-    fn enter(&mut self, typer: Typer<'_>, tokens: &Tokens<'_>, level: &Span, outer: &Views) {
+    fn enter(
+        &mut self,
+        typer: SqlTyper<'_>,
+        tokens: &TokenizedSql<'_>,
+        level: &TokenRange,
+        outer: &QueryViews,
+    ) {
         let mut views = std::borrow::Cow::Borrowed(outer);
         let mut is_defining = tokens.key(level.start) == "with";
         let is_recursive = is_defining && tokens.key(level.start + 1) == "recursive";
@@ -67,8 +73,8 @@ impl Scopes {
     }
 
     /// Whether some `select` reads a table that is not understood, for example with a list that renames its columns.
-    pub(super) fn has_unknown_tables(&self, tokens: &Tokens<'_>) -> bool {
-        let is_known = |select: Select<'_, '_>| {
+    pub(super) fn has_unknown_tables(&self, tokens: &TokenizedSql<'_>) -> bool {
+        let is_known = |select: SelectAnalysis<'_, '_>| {
             select
                 .tables()
                 .iter()
@@ -77,27 +83,29 @@ impl Scopes {
         !self
             .views
             .keys()
-            .all(|at| Select::around(tokens, self, at + 1).is_some_and(is_known))
+            .all(|at| SelectAnalysis::around(tokens, self, at + 1).is_some_and(is_known))
     }
 
     /// The facts of the rows of a query. `None` if it has a type error, or reads an outer query.
     pub(super) fn result(
         &self,
-        typer: Typer<'_>,
-        tokens: &Tokens<'_>,
-        query: &Span,
-        views: &Views,
-    ) -> Option<Facts> {
+        typer: SqlTyper<'_>,
+        tokens: &TokenizedSql<'_>,
+        query: &TokenRange,
+        views: &QueryViews,
+    ) -> Option<RowFacts> {
         let schema = schema(typer, tokens.text(query), views)?;
-        Some(match Select::parts(tokens, self, query.start).as_deref() {
-            Some([only]) => only.result(typer, schema),
-            _ => Facts::new(schema),
-        })
+        Some(
+            match SelectAnalysis::parts(tokens, self, query.start).as_deref() {
+                Some([only]) => only.result(typer, schema),
+                _ => RowFacts::new(schema),
+            },
+        )
     }
 }
 
 /// The columns of a query. `None` if it has a type error.
-pub(super) fn schema(typer: Typer<'_>, sql: &str, views: &Views) -> Option<Schema> {
+pub(super) fn schema(typer: SqlTyper<'_>, sql: &str, views: &QueryViews) -> Option<Schema> {
     let typed = typer
         .engine
         .query(sql, &schemas(views), typer.bindings)

@@ -1,13 +1,13 @@
 //! The parts of one `select`, as far as they carry facts from its views to its expressions and to its result.
 
 use super::clause::without_qualifier;
-use super::facts::{Facts, Typer};
-use super::scopes::Scopes;
-use super::tokens::{Kind, Span, Tokens};
+use super::facts::{RowFacts, SqlTyper};
+use super::scopes::QueryScopes;
+use super::tokens::{MutationTokenKind, TokenRange, TokenizedSql};
 use runi_model::sql::same_tokens;
 
 /// The views of a query, by their names in its text.
-pub(super) type Views = Vec<(String, Facts)>;
+pub(super) type QueryViews = Vec<(String, RowFacts)>;
 
 const SET_OPERATIONS: &[&str] = &["union", "intersect", "except"];
 
@@ -27,26 +27,26 @@ const CLAUSES: &[&str] = &[
     "intersect",
 ];
 
-pub(super) struct Select<'s, 't> {
-    pub(super) tokens: &'s Tokens<'t>,
-    pub(super) scopes: &'s Scopes,
-    views: &'s Views,
+pub(super) struct SelectAnalysis<'s, 't> {
+    pub(super) tokens: &'s TokenizedSql<'t>,
+    pub(super) scopes: &'s QueryScopes,
+    views: &'s QueryViews,
     /// From its first output column to its end.
-    pub(super) whole: Span,
+    pub(super) whole: TokenRange,
     pub(super) is_distinct: bool,
     /// The expressions of the output columns, without `as name`.
-    pub(super) items: Vec<Span>,
-    pub(super) from: Span,
+    pub(super) items: Vec<TokenRange>,
+    pub(super) from: TokenRange,
     /// The condition of `where`.
-    pub(super) filter: Span,
-    pub(super) groups: Vec<Span>,
+    pub(super) filter: TokenRange,
+    pub(super) groups: Vec<TokenRange>,
 }
 
-impl<'s, 't> Select<'s, 't> {
+impl<'s, 't> SelectAnalysis<'s, 't> {
     /// The innermost `select` that has this token. `None` if its groups add rows with nulls, as `rollup` does.
     pub(super) fn around(
-        tokens: &'s Tokens<'t>,
-        scopes: &'s Scopes,
+        tokens: &'s TokenizedSql<'t>,
+        scopes: &'s QueryScopes,
         mut at: usize,
     ) -> Option<Self> {
         let mut start = loop {
@@ -109,12 +109,12 @@ impl<'s, 't> Select<'s, 't> {
 
     /// The `select`s that set operations combine at the level of a token. `None` if one of them is not understood.
     pub(super) fn parts(
-        tokens: &'s Tokens<'t>,
-        scopes: &'s Scopes,
+        tokens: &'s TokenizedSql<'t>,
+        scopes: &'s QueryScopes,
         at: usize,
     ) -> Option<Vec<Self>> {
         let level = tokens.start(at, |_| false)..tokens.end(at, |_| false);
-        let part = |part: &Span| {
+        let part = |part: &TokenRange| {
             let select = tokens.end(part.start, |at| tokens.key(at) == "select");
             // `union by name` does not match columns by their positions.
             let is_by_name = (part.start..select)
@@ -128,22 +128,23 @@ impl<'s, 't> Select<'s, 't> {
             .collect()
     }
 
-    pub(super) fn tables(&self) -> Vec<Span> {
+    pub(super) fn tables(&self) -> Vec<TokenRange> {
         self.tokens.split(&self.from, &[",", "join"])
     }
 
     /// Whether an expression at a token can name the columns of a table. The condition of a join sees only what has been joined so far.
-    pub(super) fn sees(&self, at: usize, table: &Span) -> bool {
+    pub(super) fn sees(&self, at: usize, table: &TokenRange) -> bool {
         let is_joined =
-            |list: &Span| list.contains(&at) && (list.start..=at).contains(&table.start);
+            |list: &TokenRange| list.contains(&at) && (list.start..=at).contains(&table.start);
         !self.from.contains(&at) || self.tokens.split(&self.from, &[","]).iter().any(is_joined)
     }
 
     /// The views whose rows an expression at a token reads as they are, with their aliases. Outer joins add nulls to the others, and semi
     /// and anti joins hide their columns.
-    pub(super) fn views_at(&self, at: usize) -> Vec<(&'t str, &'s Facts)> {
-        let is_plain =
-            |table: &&Span| self.sees(at, table) && !self.is_outer(table) && !self.has_right_join();
+    pub(super) fn views_at(&self, at: usize) -> Vec<(&'t str, &'s RowFacts)> {
+        let is_plain = |table: &&TokenRange| {
+            self.sees(at, table) && !self.is_outer(table) && !self.has_right_join()
+        };
         self.tables()
             .iter()
             .filter(is_plain)
@@ -157,7 +158,7 @@ impl<'s, 't> Select<'s, 't> {
             .any(|at| matches!(self.tokens.key(at), "right" | "full") && self.tokens.is_clause(at))
     }
 
-    pub(super) fn is_outer(&self, table: &Span) -> bool {
+    pub(super) fn is_outer(&self, table: &TokenRange) -> bool {
         self.tokens.before(table.start) == "join"
             && matches!(
                 self.tokens.before(table.start - 1),
@@ -175,7 +176,7 @@ impl<'s, 't> Select<'s, 't> {
     }
 
     /// The view or the subquery with which a part of `from` begins, and its alias.
-    pub(super) fn view(&self, table: &Span) -> Option<(&'t str, &'s Facts)> {
+    pub(super) fn view(&self, table: &TokenRange) -> Option<(&'t str, &'s RowFacts)> {
         let tokens = self.tokens;
         let (name, last) = (
             tokens.name(table.start),
@@ -204,8 +205,8 @@ impl<'s, 't> Select<'s, 't> {
     }
 
     /// The table with this alias, and whether it is a subquery or a table of `with`.
-    pub(super) fn table(&self, alias: &str) -> Option<(&'s Facts, bool)> {
-        let is_defined = |table: &Span| {
+    pub(super) fn table(&self, alias: &str) -> Option<(&'s RowFacts, bool)> {
+        let is_defined = |table: &TokenRange| {
             self.tokens
                 .name(table.start)
                 .is_none_or(|name| self.scopes.defined.contains(name))
@@ -245,7 +246,7 @@ impl<'s, 't> Select<'s, 't> {
             },
             _ => return None,
         };
-        let refers = |(name, facts): &(&str, &Facts)| {
+        let refers = |(name, facts): &(&str, &RowFacts)| {
             let mut references = facts
                 .references
                 .iter()
@@ -260,7 +261,7 @@ impl<'s, 't> Select<'s, 't> {
     }
 
     /// Whether `where` removes each row in which the right side of a `join` has only nulls.
-    pub(super) fn needs_partners(&self, typer: Typer<'_>, join: usize) -> bool {
+    pub(super) fn needs_partners(&self, typer: SqlTyper<'_>, join: usize) -> bool {
         let tokens = self.tokens;
         let table = self
             .tables()
@@ -276,8 +277,8 @@ impl<'s, 't> Select<'s, 't> {
                 "using" | "natural" | "semi" | "anti" | "right" | "full"
             )
         });
-        let rejects = |part: &Span| {
-            let typed = Facts::of_types(&view.schema)
+        let rejects = |part: &TokenRange| {
+            let typed = RowFacts::of_types(&view.schema)
                 .typed(typer, &without_qualifier(tokens.text(part), alias));
             typed.is_some_and(|typed| !typed.proves_not_null.is_empty())
         };
@@ -296,14 +297,14 @@ impl<'s, 't> Select<'s, 't> {
             let word = tokens.end(self.from.end, |next| words.contains(&tokens.key(next)));
             word <= at
         };
-        let hides = |item: &Span| {
+        let hides = |item: &TokenRange| {
             let name = tokens.name(if tokens.key(item.end) == "as" {
                 item.end + 1
             } else {
                 item.end.saturating_sub(1)
             });
             name.is_some_and(|name| {
-                let may_have = |table: &&Span| {
+                let may_have = |table: &&TokenRange| {
                     self.view(table)
                         .is_none_or(|(_, view)| view.schema.get(name).is_some())
                 };
@@ -328,7 +329,7 @@ impl<'s, 't> Select<'s, 't> {
     }
 
     /// The view, if it reads nothing else.
-    pub(super) fn only_view(&self) -> Option<&'s Facts> {
+    pub(super) fn only_view(&self) -> Option<&'s RowFacts> {
         self.views_at(self.whole.start)
             .pop()
             .filter(|_| self.tables().len() == 1 && !self.unnests())
@@ -338,7 +339,7 @@ impl<'s, 't> Select<'s, 't> {
     /// The positions of the output columns by which it groups, if all groups are output columns.
     pub(super) fn group_columns(&self) -> Option<Vec<usize>> {
         let tokens = self.tokens;
-        let position = |group: &Span| {
+        let position = |group: &TokenRange| {
             let text = tokens.text(group);
             let number = text
                 .parse::<usize>()
@@ -348,7 +349,7 @@ impl<'s, 't> Select<'s, 't> {
             let is_free = self
                 .only_view()
                 .is_some_and(|view| view.schema.get(text).is_none());
-            let is_alias = |item: &Span| {
+            let is_alias = |item: &TokenRange| {
                 is_free && tokens.key(item.end) == "as" && tokens.token(item.end + 1) == text
             };
             number.or_else(|| {
@@ -364,7 +365,7 @@ impl<'s, 't> Select<'s, 't> {
             .filter(|positions| !positions.is_empty() && !self.unnests())
     }
 
-    pub(super) fn is_star(&self, item: &Span) -> bool {
+    pub(super) fn is_star(&self, item: &TokenRange) -> bool {
         item.len() <= 3 && self.tokens.before(item.end) == "*"
     }
 
@@ -384,8 +385,8 @@ impl<'s, 't> Select<'s, 't> {
 
     /// Whether no part has duplicates, and each two parts have different texts in some column.
     pub(super) fn are_disjoint(parts: &[Self]) -> bool {
-        let label = |part: &Self, item: &Span| {
-            (item.len() == 1 && part.tokens.kind(item.start) == Some(Kind::Text))
+        let label = |part: &Self, item: &TokenRange| {
+            (item.len() == 1 && part.tokens.kind(item.start) == Some(MutationTokenKind::Text))
                 .then(|| part.tokens.text(item))
         };
         let differ = |one: &Self, other: &Self| {

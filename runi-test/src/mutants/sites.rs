@@ -1,16 +1,16 @@
 //! Finds the parts of a pipeline that can be mutated, and their places in the source files.
 
-use super::clause::Role;
-use super::edit::{Edit, Holder, Slot, mutate, output, query_result, views};
-use super::facts::{Facts, Typer, is_exact};
+use super::clause::ClauseRole;
+use super::edit::{ContractHolder, PipelineEdit, SqlSlot, mutate, output, query_result, views};
+use super::facts::{RowFacts, SqlTyper, is_exact};
 use super::operators::patches;
-use super::result::Rows;
-use super::scopes::Scopes;
-use super::tokens::Tokens;
+use super::result::AggregatedView;
+use super::scopes::QueryScopes;
+use super::tokens::TokenizedSql;
 use crate::fingerprint::Fingerprint;
 use crate::pipelines::{self, contract_of};
-use runi_lang::ast::{Action, DoBlock, Scenario, SinkRoute, Sql, StepBody, StepDef};
-use runi_lang::check::Lookup;
+use runi_lang::ast::{DoBlock, ScenarioDef, SinkRoute, SpannedSql, StepAction, StepBody, StepDef};
+use runi_lang::check::WorkspaceLookup;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::OnFail;
 use runi_model::ir::{Condition, NodeKind, Pipeline, Route, RowAction, RowsNode};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// A change of a source file. Equal changes in several pipelines are one mutant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Change {
+pub(super) struct SourceMutation {
     pub(super) path: String,
     pub(super) start: usize,
     pub(super) end: usize,
@@ -30,39 +30,39 @@ pub(super) struct Change {
 
 /// What a change does to one place in a pipeline.
 #[derive(Debug, Clone)]
-pub(super) struct Variant {
-    pub(super) change: Change,
-    pub(super) edit: Edit,
+pub(super) struct SiteMutation {
+    pub(super) change: SourceMutation,
+    pub(super) edit: PipelineEdit,
     pub(super) is_equivalent: bool,
 }
 
 /// A clause, an action or a rule.
-pub(super) struct Site {
+pub(super) struct MutationSite {
     pub(super) path: String,
     pub(super) bytes: Range<usize>,
     /// The reusable step that it belongs to.
     pub(super) step: Option<String>,
     pub(super) fingerprint: Fingerprint,
-    content: Content,
+    content: SiteContent,
 }
 
-enum Content {
+enum SiteContent {
     /// `compiled` is the range of the text in the SQL of the slot. The compiler may have put a cast around it, or changed its layout.
     Sql {
         text: String,
-        slot: Slot,
+        slot: SqlSlot,
         compiled: Range<usize>,
-        role: Role,
+        role: ClauseRole,
         bindings: Bindings,
     },
-    Whole(Variant),
+    Whole(SiteMutation),
 }
 
-impl Site {
-    pub(super) fn variants(&self, engine: &dyn SqlEngine) -> Vec<Variant> {
+impl MutationSite {
+    pub(super) fn variants(&self, engine: &dyn SqlEngine) -> Vec<SiteMutation> {
         let (text, slot, compiled, role, bindings) = match &self.content {
-            Content::Whole(variant) => return vec![variant.clone()],
-            Content::Sql {
+            SiteContent::Whole(variant) => return vec![variant.clone()],
+            SiteContent::Sql {
                 text,
                 slot,
                 compiled,
@@ -70,26 +70,26 @@ impl Site {
                 bindings,
             } => (text, slot, compiled, role, bindings),
         };
-        let tokens = Tokens::new(text);
-        let typer = Typer { engine, bindings };
-        let scopes = if let Role::Query(views) = role {
-            Scopes::new(typer, &tokens, views)
+        let tokens = TokenizedSql::new(text);
+        let typer = SqlTyper { engine, bindings };
+        let scopes = if let ClauseRole::Query(views) = role {
+            QueryScopes::new(typer, &tokens, views)
         } else {
-            Scopes::default()
+            QueryScopes::default()
         };
         let variants = patches(&tokens, &scopes).into_iter().map(|patch| {
             let is_equivalent = role.is_equivalent(typer, text, &tokens, &scopes, &patch);
             let Range { start, end } = patch.bytes;
-            let edit = Edit::Sql(*slot, compiled.clone(), patch.apply(text));
+            let edit = PipelineEdit::Sql(*slot, compiled.clone(), patch.apply(text));
             let (start, end) = (self.bytes.start + start, self.bytes.start + end);
-            let change = Change {
+            let change = SourceMutation {
                 path: self.path.clone(),
                 start,
                 end,
                 replacement: patch.replacement,
                 operator: patch.operator,
             };
-            Variant {
+            SiteMutation {
                 change,
                 edit,
                 is_equivalent,
@@ -100,15 +100,15 @@ impl Site {
 }
 
 /// Where the text of a pipeline is.
-pub(super) enum Source<'a> {
-    Scenario(&'a Scenario),
+pub(super) enum PipelineSource<'a> {
+    Scenario(&'a ScenarioDef),
     /// The pipeline of an example, which only applies this step of this file.
     Step(&'a str, &'a StepDef),
 }
 
-pub(super) struct Finder<'a> {
+pub(super) struct SiteFinder<'a> {
     pub(super) workspace: &'a Workspace,
-    pub(super) lookup: &'a dyn Lookup,
+    pub(super) lookup: &'a dyn WorkspaceLookup,
     pub(super) engine: &'a dyn SqlEngine,
     pub(super) pipeline: &'a Pipeline,
     /// The file of the part that is being visited.
@@ -117,13 +117,13 @@ pub(super) struct Finder<'a> {
     /// The name of its step, scenario or contract.
     owner: String,
     step: Option<String>,
-    sites: Vec<Site>,
+    sites: Vec<MutationSite>,
 }
 
-impl<'a> Finder<'a> {
+impl<'a> SiteFinder<'a> {
     pub(super) fn new(
         workspace: &'a Workspace,
-        lookup: &'a dyn Lookup,
+        lookup: &'a dyn WorkspaceLookup,
         engine: &'a dyn SqlEngine,
         pipeline: &'a Pipeline,
     ) -> Self {
@@ -140,20 +140,20 @@ impl<'a> Finder<'a> {
         }
     }
 
-    pub(super) fn find(mut self, source: &Source<'_>) -> Vec<Site> {
+    pub(super) fn find(mut self, source: &PipelineSource<'_>) -> Vec<MutationSite> {
         let (pipeline, engine, none) = (self.pipeline, self.engine, Bindings::new());
-        let mut facts: Vec<Facts> = Vec::new();
+        let mut facts: Vec<RowFacts> = Vec::new();
         for (at, node) in pipeline.nodes.iter().enumerate() {
             self.node(at, source, &facts);
             let mut rows = output(engine, node, |at| facts.get(at).cloned()).unwrap_or_default();
             if let Some(binding) = contract_of(node) {
                 // A test has no rows of earlier runs.
                 let has_rows = !matches!(&node.kind, NodeKind::Source(source) if source.previous);
-                if has_rows && matches!(source, Source::Scenario(_)) {
-                    self.contract(Holder::Node(at), &binding.contract, &rows);
+                if has_rows && matches!(source, PipelineSource::Scenario(_)) {
+                    self.contract(ContractHolder::Node(at), &binding.contract, &rows);
                 }
                 rows = rows.keeping(
-                    Typer {
+                    SqlTyper {
                         engine,
                         bindings: &none,
                     },
@@ -167,7 +167,7 @@ impl<'a> Finder<'a> {
                 .map(|binding| binding.contract.name.clone());
             facts.push(rows);
         }
-        if let Source::Scenario(scenario) = source {
+        if let PipelineSource::Scenario(scenario) = source {
             self.outputs(scenario, &facts);
         }
         self.sites
@@ -188,9 +188,9 @@ impl<'a> Finder<'a> {
         self.step = Some(step.name.value.clone());
     }
 
-    fn add(&mut self, bytes: Range<usize>, content: Content) {
+    fn add(&mut self, bytes: Range<usize>, content: SiteContent) {
         let fingerprint = Fingerprint::of_part(&self.owner, &self.text, &bytes);
-        self.sites.push(Site {
+        self.sites.push(MutationSite {
             path: self.path.clone(),
             bytes,
             step: self.step.clone(),
@@ -202,17 +202,17 @@ impl<'a> Finder<'a> {
     /// Adds an SQL text of the current file. `compiled` is its form in the pipeline.
     pub(super) fn sql(
         &mut self,
-        sql: &Sql,
+        sql: &SpannedSql,
         compiled: &str,
-        slot: Slot,
-        role: Role,
+        slot: SqlSlot,
+        role: ClauseRole,
         bindings: &Bindings,
     ) {
         // The compiler ends the text in a cast with a line break.
         let compiled = compiled
             .find(&format!("({}\n)", sql.text))
             .map_or(0..compiled.len(), |at| at + 1..at + 1 + sql.text.len());
-        let content = Content::Sql {
+        let content = SiteContent::Sql {
             text: sql.text.clone(),
             slot,
             compiled,
@@ -228,17 +228,17 @@ impl<'a> Finder<'a> {
         operator: &'static str,
         bytes: Range<usize>,
         replacement: &str,
-        edit: Edit,
+        edit: PipelineEdit,
         is_equivalent: bool,
     ) {
-        let change = Change {
+        let change = SourceMutation {
             path: self.path.clone(),
             start: bytes.start,
             end: bytes.end,
             replacement: replacement.to_owned(),
             operator,
         };
-        let content = Content::Whole(Variant {
+        let content = SiteContent::Whole(SiteMutation {
             change,
             edit,
             is_equivalent,
@@ -253,7 +253,7 @@ impl<'a> Finder<'a> {
         start.unwrap_or(body.start)..body.end
     }
 
-    fn node(&mut self, at: usize, source: &Source<'_>, facts: &[Facts]) -> Option<()> {
+    fn node(&mut self, at: usize, source: &PipelineSource<'_>, facts: &[RowFacts]) -> Option<()> {
         let pipeline = self.pipeline;
         let node = pipeline.nodes.get(at)?;
         let uses = match &node.kind {
@@ -263,11 +263,11 @@ impl<'a> Finder<'a> {
         };
         let used;
         let body = match source {
-            Source::Step(path, step) => {
+            PipelineSource::Step(path, step) => {
                 self.enter_step(path, step);
                 uses.as_ref().map(|_| &step.body)?
             }
-            Source::Scenario(scenario) => {
+            PipelineSource::Scenario(scenario) => {
                 let step = scenario
                     .steps
                     .iter()
@@ -293,14 +293,14 @@ impl<'a> Finder<'a> {
             NodeKind::Rows(rows) => self.rows(at, rows, body, facts.get(rows.input.index())?)?,
             NodeKind::Query(query) => {
                 let Some(DoBlock {
-                    action: Action::Query(sql),
+                    action: StepAction::Query(sql),
                     ..
                 }) = body.actions.first()
                 else {
                     return None;
                 };
                 let (typer, views) = (
-                    Typer {
+                    SqlTyper {
                         engine: self.engine,
                         bindings: &query.bindings,
                     },
@@ -310,8 +310,8 @@ impl<'a> Finder<'a> {
                 self.sql(
                     sql,
                     &query.sql,
-                    Slot::Query(at),
-                    Role::Query(views),
+                    SqlSlot::Query(at),
+                    ClauseRole::Query(views),
                     &query.bindings,
                 );
                 self.promises(at, body, &query.then, query.on_fail, &result, typer);
@@ -320,15 +320,21 @@ impl<'a> Finder<'a> {
         Some(())
     }
 
-    fn rows(&mut self, node: usize, rows: &RowsNode, body: &StepBody, input: &Facts) -> Option<()> {
-        let typer = Typer {
+    fn rows(
+        &mut self,
+        node: usize,
+        rows: &RowsNode,
+        body: &StepBody,
+        input: &RowFacts,
+    ) -> Option<()> {
+        let typer = SqlTyper {
             engine: self.engine,
             bindings: &rows.bindings,
         };
         let within = input.within(typer, rows)?;
         let guards: Vec<String> = rows.when.iter().map(|guard| guard.sql.clone()).collect();
         for (at, (clause, guard)) in body.when.iter().zip(&rows.when).enumerate() {
-            let others = Rows::new(input.clone()).others(typer, &guards, at);
+            let others = AggregatedView::new(input.clone()).others(typer, &guards, at);
             let protects = others.len() + 1 < guards.len();
             let known = others
                 .into_iter()
@@ -345,7 +351,11 @@ impl<'a> Finder<'a> {
                 .into_iter()
                 .fold(known, |known, sql| known.promising(typer, &sql));
             let is_idle = known.always(typer, &guard.sql);
-            let edit = Edit::Sql(Slot::Guard(node, at), 0..guard.sql.len(), "true".to_owned());
+            let edit = PipelineEdit::Sql(
+                SqlSlot::Guard(node, at),
+                0..guard.sql.len(),
+                "true".to_owned(),
+            );
             self.whole(
                 "drop-guard",
                 self.with_tag("@when", clause.sql.range),
@@ -356,8 +366,8 @@ impl<'a> Finder<'a> {
             self.sql(
                 &clause.sql,
                 &guard.sql,
-                Slot::Guard(node, at),
-                Role::Filter(known),
+                SqlSlot::Guard(node, at),
+                ClauseRole::Filter(known),
                 typer.bindings,
             );
         }
@@ -368,13 +378,16 @@ impl<'a> Finder<'a> {
             .zip(&within)
             .enumerate()
         {
-            let (whole, skip) = (self.with_tag("@do", block.range), Edit::Skip(node, at));
+            let (whole, skip) = (
+                self.with_tag("@do", block.range),
+                PipelineEdit::Skip(node, at),
+            );
             match (&block.action, action) {
-                (Action::Assign(written), RowAction::Assign(compiled)) => {
+                (StepAction::Assign(written), RowAction::Assign(compiled)) => {
                     for (number, ((target, sql), (column, compiled))) in
                         written.iter().zip(compiled).enumerate()
                     {
-                        let slot = Slot::Action(node, at, number);
+                        let slot = SqlSlot::Action(node, at, number);
                         // Later steps need a new column, so it stays, without values.
                         let (shown, value) = match facts.schema.get(column) {
                             Some(_) => (target.value.as_str(), quote_name(column)),
@@ -387,20 +400,20 @@ impl<'a> Finder<'a> {
                             "drop-action",
                             sql.range.into(),
                             shown,
-                            Edit::Sql(slot, 0..compiled.len(), value),
+                            PipelineEdit::Sql(slot, 0..compiled.len(), value),
                             is_same,
                         );
                         self.sql(
                             sql,
                             compiled,
                             slot,
-                            Role::Value(facts.clone()),
+                            ClauseRole::Value(facts.clone()),
                             typer.bindings,
                         );
                     }
                 }
                 (
-                    Action::KeepWhere(sql) | Action::DropWhere(sql),
+                    StepAction::KeepWhere(sql) | StepAction::DropWhere(sql),
                     RowAction::KeepWhere(compiled) | RowAction::DropWhere(compiled),
                 ) => {
                     let is_idle = match action {
@@ -411,8 +424,8 @@ impl<'a> Finder<'a> {
                     self.sql(
                         sql,
                         compiled,
-                        Slot::Action(node, at, 0),
-                        Role::Filter(facts.clone()),
+                        SqlSlot::Action(node, at, 0),
+                        ClauseRole::Filter(facts.clone()),
                         typer.bindings,
                     );
                 }
@@ -461,8 +474,8 @@ impl<'a> Finder<'a> {
         body: &StepBody,
         compiled: &[Condition],
         on_fail: OnFail,
-        facts: &Facts,
-        typer: Typer<'_>,
+        facts: &RowFacts,
+        typer: SqlTyper<'_>,
     ) {
         // No test sees a warning.
         for (at, (clause, promise)) in body
@@ -476,7 +489,7 @@ impl<'a> Finder<'a> {
                 self.with_tag("@then", clause.sql.range),
                 &clause.sql,
                 &promise.sql,
-                Slot::Promise(node, at),
+                SqlSlot::Promise(node, at),
                 facts,
                 typer,
             );
@@ -486,32 +499,32 @@ impl<'a> Finder<'a> {
     fn promise(
         &mut self,
         whole: Range<usize>,
-        sql: &Sql,
+        sql: &SpannedSql,
         compiled: &str,
-        slot: Slot,
-        facts: &Facts,
-        typer: Typer<'_>,
+        slot: SqlSlot,
+        facts: &RowFacts,
+        typer: SqlTyper<'_>,
     ) {
         self.whole(
             "drop-check",
             whole,
             "",
-            Edit::Sql(slot, 0..compiled.len(), "true".to_owned()),
+            PipelineEdit::Sql(slot, 0..compiled.len(), "true".to_owned()),
             facts.never_false(typer, compiled),
         );
         self.sql(
             sql,
             compiled,
             slot,
-            Role::Promise(facts.clone()),
+            ClauseRole::Promise(facts.clone()),
             typer.bindings,
         );
     }
 
     /// The checks of `Then` lines, and the conditions and contracts of sinks.
-    fn outputs(&mut self, scenario: &Scenario, facts: &[Facts]) {
+    fn outputs(&mut self, scenario: &ScenarioDef, facts: &[RowFacts]) {
         let pipeline = self.pipeline;
-        let typer = Typer {
+        let typer = SqlTyper {
             engine: self.engine,
             bindings: &pipeline.variables,
         };
@@ -534,7 +547,7 @@ impl<'a> Finder<'a> {
                 start..closed,
                 &written.sql,
                 &check.condition.sql,
-                Slot::Check(at),
+                SqlSlot::Check(at),
                 facts,
                 typer,
             );
@@ -560,8 +573,8 @@ impl<'a> Finder<'a> {
                 self.sql(
                     sql,
                     compiled,
-                    Slot::Route(at),
-                    Role::Filter(facts.clone()),
+                    SqlSlot::Route(at),
+                    ClauseRole::Filter(facts.clone()),
                     typer.bindings,
                 );
                 facts = facts.assuming(typer, compiled);
@@ -574,7 +587,7 @@ impl<'a> Finder<'a> {
                 let facts = checks.fold(facts, |facts, check| {
                     facts.promising(typer, &check.condition.sql)
                 });
-                self.contract(Holder::Sink(at), &binding.contract, &facts);
+                self.contract(ContractHolder::Sink(at), &binding.contract, &facts);
             }
         }
     }
@@ -600,7 +613,7 @@ fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) 
                 .skip(if at == node { action + 1 } else { 0 })
                 .any(makes),
             NodeKind::Query(query) => {
-                let tokens = Tokens::new(&query.sql);
+                let tokens = TokenizedSql::new(&query.sql);
                 (0..tokens.len()).any(|at| {
                     let is_star = tokens.key(at) == "*"
                         && tokens.before(at) != "("
@@ -627,8 +640,8 @@ fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) 
 
 /// For a step that only gives a column another value: the condition for the rows that it would change.
 fn changes_value(
-    typer: Typer<'_>,
-    input: &Facts,
+    typer: SqlTyper<'_>,
+    input: &RowFacts,
     rows: &RowsNode,
     body: &StepBody,
 ) -> Option<String> {
@@ -636,7 +649,7 @@ fn changes_value(
         [RowAction::Assign(compiled)],
         [
             DoBlock {
-                action: Action::Assign(written),
+                action: StepAction::Assign(written),
                 ..
             },
         ],
@@ -659,13 +672,13 @@ fn changes_value(
 }
 
 /// Whether a step leaves a row as it is if this column is null. `within` has the facts before each action, and after the last one.
-fn ignores_null(typer: Typer<'_>, rows: &RowsNode, within: &[Facts], column: &str) -> bool {
+fn ignores_null(typer: SqlTyper<'_>, rows: &RowsNode, within: &[RowFacts], column: &str) -> bool {
     let (Some(input), Some(output)) = (within.first(), within.last()) else {
         return false;
     };
     // Whether a condition is neither true nor an error while these columns are null.
-    let needs_value = |facts: &Facts, condition: &str, nulls: &[&str]| {
-        Facts::of_types(&facts.schema)
+    let needs_value = |facts: &RowFacts, condition: &str, nulls: &[&str]| {
+        RowFacts::of_types(&facts.schema)
             .typed(typer, condition)
             .is_some_and(|typed| {
                 let is_null = |name: &String| nulls.contains(&name.as_str());
@@ -695,7 +708,7 @@ fn ignores_null(typer: Typer<'_>, rows: &RowsNode, within: &[Facts], column: &st
 
 /// Whether two columns occur only in one operation such as `(a * b)`. It cannot fail if one of them is null.
 fn is_one_operation(sql: &str, columns: &[String], is_null: impl Fn(&String) -> bool) -> bool {
-    let tokens = Tokens::new(sql);
+    let tokens = TokenizedSql::new(sql);
     let uses: Vec<usize> = (0..tokens.len())
         .filter(|at| {
             columns

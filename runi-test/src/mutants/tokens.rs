@@ -8,7 +8,7 @@ use sqlparser::tokenizer::{Location, Token, Tokenizer};
 use std::ops::Range;
 
 /// Indices of consecutive tokens.
-pub(super) type Span = Range<usize>;
+pub(super) type TokenRange = Range<usize>;
 
 /// The key of the `and` that belongs to a `between`.
 pub(super) const BETWEEN_AND: &str = "between and";
@@ -21,7 +21,7 @@ const CLAUSES: &[&str] = &[
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MutationTokenKind {
     /// A name, a keyword or a parameter.
     Word,
     Number,
@@ -29,9 +29,9 @@ pub(super) enum Kind {
     Symbol,
 }
 
-struct Item {
+struct MutationToken {
     bytes: Range<usize>,
-    kind: Kind,
+    kind: MutationTokenKind,
     /// A keyword in lower case, or a symbol. Empty for values, and for what can only be a name.
     key: String,
     /// The `(`, `[` or `case` around it.
@@ -40,12 +40,12 @@ struct Item {
     partner: Option<usize>,
 }
 
-pub(super) struct Tokens<'t> {
+pub(super) struct TokenizedSql<'t> {
     text: &'t str,
-    items: Vec<Item>,
+    items: Vec<MutationToken>,
 }
 
-impl<'t> Tokens<'t> {
+impl<'t> TokenizedSql<'t> {
     /// A text that cannot be read has no tokens.
     pub(super) fn new(text: &'t str) -> Self {
         let (mut chars, mut here, mut offset) = (text.chars(), Location::new(1, 1), 0);
@@ -75,12 +75,12 @@ impl<'t> Tokens<'t> {
             let (kind, mut key) = match &token.token {
                 Token::Whitespace(_) | Token::EOF => continue,
                 Token::Word(word) if word.quote_style.is_none() && tokens.before(at) != "." => {
-                    (Kind::Word, word.value.to_lowercase())
+                    (MutationTokenKind::Word, word.value.to_lowercase())
                 }
-                Token::Word(_) | Token::Placeholder(_) => (Kind::Word, String::new()),
-                Token::Number(..) => (Kind::Number, String::new()),
-                Token::SingleQuotedString(_) => (Kind::Text, String::new()),
-                other => (Kind::Symbol, other.to_string()),
+                Token::Word(_) | Token::Placeholder(_) => (MutationTokenKind::Word, String::new()),
+                Token::Number(..) => (MutationTokenKind::Number, String::new()),
+                Token::SingleQuotedString(_) => (MutationTokenKind::Text, String::new()),
+                other => (MutationTokenKind::Symbol, other.to_string()),
             };
             let partner = open.pop_if(|start| {
                 matches!(
@@ -101,7 +101,7 @@ impl<'t> Tokens<'t> {
                 }
                 _ => {}
             }
-            tokens.items.push(Item {
+            tokens.items.push(MutationToken {
                 bytes,
                 kind,
                 key,
@@ -125,7 +125,7 @@ impl<'t> Tokens<'t> {
         at.checked_sub(1).map_or("", |before| self.key(before))
     }
 
-    pub(super) fn kind(&self, at: usize) -> Option<Kind> {
+    pub(super) fn kind(&self, at: usize) -> Option<MutationTokenKind> {
         self.items.get(at).map(|item| item.kind)
     }
 
@@ -134,7 +134,7 @@ impl<'t> Tokens<'t> {
     }
 
     /// The tokens between the one that opens a group and its partner.
-    pub(super) fn inside(&self, open: usize) -> Option<Span> {
+    pub(super) fn inside(&self, open: usize) -> Option<TokenRange> {
         self.items
             .get(open)?
             .partner
@@ -142,7 +142,7 @@ impl<'t> Tokens<'t> {
             .map(|close| open + 1..close)
     }
 
-    pub(super) fn bytes(&self, span: &Span) -> Range<usize> {
+    pub(super) fn bytes(&self, span: &TokenRange) -> Range<usize> {
         match self.items.get(span.clone()) {
             Some([only]) => only.bytes.clone(),
             Some([first, .., last]) => first.bytes.start..last.bytes.end,
@@ -150,7 +150,7 @@ impl<'t> Tokens<'t> {
         }
     }
 
-    pub(super) fn text(&self, span: &Span) -> &'t str {
+    pub(super) fn text(&self, span: &TokenRange) -> &'t str {
         self.text.get(self.bytes(span)).unwrap_or_default()
     }
 
@@ -160,7 +160,7 @@ impl<'t> Tokens<'t> {
 
     /// The name that a word stands for.
     pub(super) fn name(&self, at: usize) -> Option<&'t str> {
-        (self.kind(at) == Some(Kind::Word)).then(|| self.token(at).trim_matches('"'))
+        (self.kind(at) == Some(MutationTokenKind::Word)).then(|| self.token(at).trim_matches('"'))
     }
 
     /// Goes left from `at` until a token for which `stops` is true, or the start of the group. Returns the last token that it passed.
@@ -188,7 +188,7 @@ impl<'t> Tokens<'t> {
     }
 
     /// The parts of a span between separators, which are not in an inner group.
-    pub(super) fn split(&self, span: &Span, separators: &[&str]) -> Vec<Span> {
+    pub(super) fn split(&self, span: &TokenRange, separators: &[&str]) -> Vec<TokenRange> {
         let (mut parts, mut start) = (Vec::new(), span.start);
         while start < span.end {
             let end = self
@@ -203,7 +203,7 @@ impl<'t> Tokens<'t> {
     }
 
     /// The conditions that `and` joins in a span. One with an `or` is a single condition.
-    pub(super) fn conjuncts(&self, span: &Span) -> Vec<Span> {
+    pub(super) fn conjuncts(&self, span: &TokenRange) -> Vec<TokenRange> {
         self.split(
             span,
             if self.split(span, &["or"]).len() > 1 {
@@ -243,12 +243,12 @@ impl<'t> Tokens<'t> {
     }
 
     /// The expression after a keyword such as `where`, up to the next clause.
-    pub(super) fn after(&self, keyword: usize) -> Span {
+    pub(super) fn after(&self, keyword: usize) -> TokenRange {
         keyword + 1..self.end(keyword + 1, |at| self.is_clause(at))
     }
 
     /// The expression around a token, up to the next clauses or `separators`.
-    pub(super) fn around(&self, at: usize, separators: &[&str]) -> Span {
+    pub(super) fn around(&self, at: usize, separators: &[&str]) -> TokenRange {
         let stops = |at: usize| self.is_clause(at) || separators.contains(&self.key(at));
         self.start(at, stops)..self.end(at, stops)
     }
@@ -261,12 +261,12 @@ impl<'t> Tokens<'t> {
         match self.key(before) {
             ")" | "]" => true,
             "and" | "or" | "not" | "between" | "case" | "all" | BETWEEN_AND => false,
-            _ => self.kind(before) != Some(Kind::Symbol) && !self.is_clause(before),
+            _ => self.kind(before) != Some(MutationTokenKind::Symbol) && !self.is_clause(before),
         }
     }
 
     /// The column that a span names, and its qualifier.
-    pub(super) fn column(&self, span: &Span) -> Option<(Option<&'t str>, &'t str)> {
+    pub(super) fn column(&self, span: &TokenRange) -> Option<(Option<&'t str>, &'t str)> {
         match span.len() {
             1 => Some((None, self.name(span.start)?)),
             3 if self.key(span.start + 1) == "." => {

@@ -1,7 +1,7 @@
 //! What is known about a computed value: its sign, or the texts that it can have.
 
-use super::facts::{Facts, Typer, is_exact};
-use super::tokens::{Kind, Span, Tokens};
+use super::facts::{RowFacts, SqlTyper, is_exact};
+use super::tokens::{MutationTokenKind, TokenRange, TokenizedSql};
 use runi_model::sql::{literal, quote_name};
 
 /// Excluding values one by one takes too long for more of them.
@@ -9,7 +9,7 @@ const MAX_VALUES: usize = 16;
 
 /// What holds for all values that are not null.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Sign {
+pub(super) enum ValueSign {
     NotNegative,
     Positive,
 }
@@ -28,7 +28,7 @@ pub(super) fn one_of(column: &str, values: &[String]) -> String {
 }
 
 /// The results of a span that is one `case`.
-fn results(tokens: &Tokens<'_>, span: &Span) -> Option<Vec<Span>> {
+fn results(tokens: &TokenizedSql<'_>, span: &TokenRange) -> Option<Vec<TokenRange>> {
     let inside = tokens
         .inside(span.start)
         .filter(|inside| tokens.key(span.start) == "case" && inside.end + 1 == span.end)?;
@@ -41,20 +41,20 @@ fn results(tokens: &Tokens<'_>, span: &Span) -> Option<Vec<Span>> {
     )
 }
 
-impl Facts {
+impl RowFacts {
     /// Adds what follows for a column that an expression has computed from rows with the facts `input`.
     pub(super) fn computed(
         mut self,
-        typer: Typer<'_>,
+        typer: SqlTyper<'_>,
         column: &str,
         input: &Self,
         sql: &str,
     ) -> Self {
-        let tokens = Tokens::new(sql);
+        let tokens = TokenizedSql::new(sql);
         let texts = results(&tokens, &(0..tokens.len())).and_then(|results| {
-            let text = |result: &Span| {
+            let text = |result: &TokenRange| {
                 let text = tokens.text(result).get(1..)?.strip_suffix('\'')?;
-                (result.len() == 1 && tokens.kind(result.start) == Some(Kind::Text))
+                (result.len() == 1 && tokens.kind(result.start) == Some(MutationTokenKind::Text))
                     .then(|| text.replace("''", "'"))
             };
             results
@@ -68,34 +68,34 @@ impl Facts {
         self.signed(typer, column, input.sign(typer, sql))
     }
 
-    pub(super) fn signed(self, typer: Typer<'_>, column: &str, sign: Option<Sign>) -> Self {
+    pub(super) fn signed(self, typer: SqlTyper<'_>, column: &str, sign: Option<ValueSign>) -> Self {
         let is_integer = self
             .schema
             .get(column)
             .is_some_and(|column| column.ty.is_integer());
         let bound = match sign {
             None => return self,
-            Some(Sign::NotNegative) => ">= 0",
-            Some(Sign::Positive) if is_integer => ">= 1",
-            Some(Sign::Positive) => "> 0",
+            Some(ValueSign::NotNegative) => ">= 0",
+            Some(ValueSign::Positive) if is_integer => ">= 1",
+            Some(ValueSign::Positive) => "> 0",
         };
         self.promising(typer, &format!("{} {bound}", quote_name(column)))
     }
 
     /// `None` if it is not known. Floats have none, because arithmetic can give NaN.
-    pub(super) fn sign(&self, typer: Typer<'_>, sql: &str) -> Option<Sign> {
+    pub(super) fn sign(&self, typer: SqlTyper<'_>, sql: &str) -> Option<ValueSign> {
         self.typed(typer, sql)
             .filter(|typed| typed.ty.is_numeric() && is_exact(&typed.ty))?;
-        let tokens = Tokens::new(sql);
+        let tokens = TokenizedSql::new(sql);
         let all = 0..tokens.len();
-        let weakest = |parts: &[Span]| {
+        let weakest = |parts: &[TokenRange]| {
             parts
                 .iter()
                 .map(|part| self.sign(typer, tokens.text(part)))
                 .min()
                 .flatten()
         };
-        let rounded = |sign: Option<Sign>| sign.min(Some(Sign::NotNegative));
+        let rounded = |sign: Option<ValueSign>| sign.min(Some(ValueSign::NotNegative));
         let [terms, factors] = [tokens.split(&all, &["+"]), tokens.split(&all, &["*", "/"])];
         let call = tokens
             .inside(1)
@@ -104,11 +104,11 @@ impl Facts {
             call.map(|inside| tokens.split(&inside, &[",", "as"])),
             tokens.key(0),
         ) {
-            _ if all.len() == 1 && tokens.kind(0) == Some(Kind::Number) => {
+            _ if all.len() == 1 && tokens.kind(0) == Some(MutationTokenKind::Number) => {
                 return Some(if tokens.token(0).parse::<f64>().ok()? > 0.0 {
-                    Sign::Positive
+                    ValueSign::Positive
                 } else {
-                    Sign::NotNegative
+                    ValueSign::NotNegative
                 });
             }
             // Other operators bind less tightly than some of these.
@@ -124,7 +124,7 @@ impl Facts {
                 rounded(weakest(&factors))
             }
             _ if factors.len() > 1 => weakest(&factors),
-            (Some(_), "abs") => Some(Sign::NotNegative),
+            (Some(_), "abs") => Some(ValueSign::NotNegative),
             (Some(arguments), "coalesce" | "least" | "greatest") => weakest(&arguments),
             (Some(arguments), "nullif") => weakest(arguments.get(..1)?),
             (Some(arguments), "cast" | "round" | "floor" | "ceil") => {
@@ -136,7 +136,10 @@ impl Facts {
                 .and_then(|inside| weakest(&[inside])),
             _ => results(&tokens, &all).and_then(|results| weakest(&results)),
         };
-        let bounds = [("> 0", Sign::Positive), (">= 0", Sign::NotNegative)];
+        let bounds = [
+            ("> 0", ValueSign::Positive),
+            (">= 0", ValueSign::NotNegative),
+        ];
         by_parts.max(
             bounds
                 .into_iter()
@@ -152,7 +155,8 @@ impl Facts {
         sql: &str,
         is_known: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        let (name, tokens, mut conditions) = (quote_name(column), Tokens::new(sql), Vec::new());
+        let (name, tokens, mut conditions) =
+            (quote_name(column), TokenizedSql::new(sql), Vec::new());
         let differs = |text: &str| {
             [
                 format!("{name} <> {text}"),
@@ -175,7 +179,7 @@ impl Facts {
                 .cloned()
                 .collect();
             let mentioned = (0..tokens.len())
-                .filter(|at| tokens.kind(*at) == Some(Kind::Text))
+                .filter(|at| tokens.kind(*at) == Some(MutationTokenKind::Text))
                 .map(|at| tokens.token(at));
             conditions.extend(
                 mentioned

@@ -1,17 +1,17 @@
 //! The properties. Each one runs the scenario on some tables, and returns what is wrong.
 
 use super::intent::{
-    Intent, chooses_a_row, compares_only_counts, is_expected, is_promise, is_promised_check,
-    without_fail,
+    DeclaredIntent, chooses_a_row, compares_only_counts, is_expected, is_promise,
+    is_promised_check, without_fail,
 };
-use super::output::{Output, add_input, inputs};
-use super::source::Source;
+use super::output::{ComparableOutput, add_input, inputs};
+use super::source::SyntheticSource;
 use super::sql::{reads_clock, with_clock};
-use crate::capture::{CaptureError, Captured, capture};
-use crate::golden::Before;
+use crate::capture::{CaptureError, CapturedRun, capture};
+use crate::golden::InitialRows;
 use crate::pipelines::readers;
 use crate::synth::random::{index, of_text};
-use crate::table::Table;
+use crate::table::TestTable;
 use chrono::{DateTime, NaiveTime, TimeDelta, Utc};
 use runi_engine::error::{Blame, EngineError};
 use runi_engine::sql::eval_assertion;
@@ -27,7 +27,7 @@ use runi_model::text::plural;
 const SMALL_BATCH: usize = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Property {
+pub(super) enum PipelineProperty {
     /// The run succeeds, and keeps its promises and contracts.
     Rules,
     Asserts,
@@ -42,7 +42,7 @@ pub(super) enum Property {
 
 /// A property that does not hold.
 #[derive(Debug, Clone)]
-pub(super) struct Breach {
+pub(super) struct PropertyViolation {
     pub(super) code: &'static Code,
     /// The step or the sink.
     pub(super) on: String,
@@ -51,10 +51,10 @@ pub(super) struct Breach {
     pub(super) message: String,
     pub(super) origin: Origin,
     /// The rows that the sink `on` should have got. `None` if no row should have been quarantined.
-    pub(super) expected: Option<Table>,
+    pub(super) expected: Option<TestTable>,
 }
 
-impl Breach {
+impl PropertyViolation {
     fn new(code: &'static Code, on: &str, rule: &str, origin: &Origin, message: String) -> Self {
         Self {
             code,
@@ -74,8 +74,8 @@ impl Breach {
     fn unless_equal(
         code: &'static Code,
         sink: &SinkNode,
-        actual: &Output,
-        expected: &Output,
+        actual: &ComparableOutput,
+        expected: &ComparableOutput,
         when: &str,
     ) -> Option<Self> {
         if actual.equals(expected) {
@@ -102,27 +102,27 @@ impl Breach {
     }
 }
 
-pub(super) type Checked = Result<Vec<Breach>, CaptureError>;
+pub(super) type PropertyResult = Result<Vec<PropertyViolation>, CaptureError>;
 
-pub(super) struct Checker<'a> {
+pub(super) struct PropertyChecker<'a> {
     /// As it is written.
     original: &'a Pipeline,
     /// As it runs here.
     pipeline: Pipeline,
     /// The value of `now()` in `pipeline`.
     now: DateTime<Utc>,
-    intent: &'a Intent,
-    sources: &'a [Source],
+    intent: &'a DeclaredIntent,
+    sources: &'a [SyntheticSource],
     /// The tables from which sensitive fields get their other values.
-    others: &'a [Table],
+    others: &'a [TestTable],
 }
 
-impl<'a> Checker<'a> {
+impl<'a> PropertyChecker<'a> {
     pub(super) fn new(
         original: &'a Pipeline,
-        intent: &'a Intent,
-        sources: &'a [Source],
-        others: &'a [Table],
+        intent: &'a DeclaredIntent,
+        sources: &'a [SyntheticSource],
+        others: &'a [TestTable],
     ) -> Self {
         let now = Utc::now().date_naive().and_time(NaiveTime::MIN).and_utc();
         Self {
@@ -143,31 +143,30 @@ impl<'a> Checker<'a> {
     }
 
     /// The properties that apply to the scenario.
-    pub(super) fn properties(&self) -> Vec<Property> {
-        let mut all = vec![Property::Rules, Property::Repeated];
-        all.extend((!self.original.asserts.is_empty()).then_some(Property::Asserts));
-        all.extend([Property::Reversed, Property::SmallBatches]);
-        all.extend(self.tables().next().map(|_| Property::Tables));
+    pub(super) fn properties(&self) -> Vec<PipelineProperty> {
+        let mut all = vec![PipelineProperty::Rules, PipelineProperty::Repeated];
+        all.extend((!self.original.asserts.is_empty()).then_some(PipelineProperty::Asserts));
+        all.extend([PipelineProperty::Reversed, PipelineProperty::SmallBatches]);
+        all.extend(self.tables().next().map(|_| PipelineProperty::Tables));
         for (number, source) in self.sources.iter().enumerate() {
             let fields = source
                 .contract
                 .sensitive_fields()
                 .into_iter()
                 .filter(|name| !self.intent.released.contains(name));
-            all.extend(
-                fields
-                    .filter_map(|name| Some(Property::Sensitive(number, source.position(&name)?))),
-            );
+            all.extend(fields.filter_map(|name| {
+                Some(PipelineProperty::Sensitive(number, source.position(&name)?))
+            }));
         }
         all
     }
 
-    pub(super) fn run(&self, tables: &[Table]) -> Result<Captured, CaptureError> {
+    pub(super) fn run(&self, tables: &[TestTable]) -> Result<CapturedRun, CaptureError> {
         capture(&self.pipeline, &inputs(self.sources, tables, usize::MAX)?)
     }
 
     /// The counts of a run that only reads the sources.
-    pub(super) fn read(&self, tables: &[Table]) -> Result<RunRecord, CaptureError> {
+    pub(super) fn read(&self, tables: &[TestTable]) -> Result<RunRecord, CaptureError> {
         let nodes = self
             .pipeline
             .sources()
@@ -188,7 +187,7 @@ impl<'a> Checker<'a> {
     }
 
     /// The breach for a run that has failed because of its rows.
-    pub(super) fn failure(&self, error: CaptureError) -> Checked {
+    pub(super) fn failure(&self, error: CaptureError) -> PropertyResult {
         let CaptureError::Run { source } = &error else {
             return Err(error);
         };
@@ -206,7 +205,7 @@ impl<'a> Checker<'a> {
             .iter()
             .find(|node| node.name == stage)
             .map_or(&self.original.origin, |node| &node.origin);
-        Ok(vec![Breach::new(
+        Ok(vec![PropertyViolation::new(
             code,
             stage.strip_prefix("sink:").unwrap_or(stage),
             "",
@@ -216,26 +215,31 @@ impl<'a> Checker<'a> {
     }
 
     /// `first` is the result of [`Self::run`] for these tables.
-    pub(super) fn check(&self, property: Property, tables: &[Table], first: &Captured) -> Checked {
-        let reordered = |change: fn(&mut Table), batch: usize| {
+    pub(super) fn check(
+        &self,
+        property: PipelineProperty,
+        tables: &[TestTable],
+        first: &CapturedRun,
+    ) -> PropertyResult {
+        let reordered = |change: fn(&mut TestTable), batch: usize| {
             let mut tables = tables.to_vec();
             tables.iter_mut().for_each(change);
             capture(&self.pipeline, &inputs(self.sources, &tables, batch)?)
         };
         match property {
-            Property::Rules => Ok(first
+            PipelineProperty::Rules => Ok(first
                 .record
                 .stages
                 .iter()
                 .flat_map(|stage| self.broken_rules(stage, first))
                 .collect()),
-            Property::Asserts => self.asserts(tables, first),
-            Property::Reversed => {
+            PipelineProperty::Asserts => self.asserts(tables, first),
+            PipelineProperty::Reversed => {
                 let other = reordered(|table| table.rows.reverse(), usize::MAX)?;
                 Ok(self.order(first, &other, "if the input is reversed"))
             }
-            Property::SmallBatches => {
-                let halves = |table: &mut Table| {
+            PipelineProperty::SmallBatches => {
+                let halves = |table: &mut TestTable| {
                     let half = table.rows.len() / 2;
                     table.rows.rotate_left(half);
                 };
@@ -245,11 +249,14 @@ impl<'a> Checker<'a> {
                     "if the input comes in another order and in smaller batches",
                 ))
             }
-            Property::Repeated => {
+            PipelineProperty::Repeated => {
                 let second = self.run(tables)?;
                 let compare = |sink| {
-                    let (actual, expected) = (Output::of(&second, sink), Output::of(first, sink));
-                    Breach::unless_equal(
+                    let (actual, expected) = (
+                        ComparableOutput::of(&second, sink),
+                        ComparableOutput::of(first, sink),
+                    );
+                    PropertyViolation::unless_equal(
                         &codes::SECOND_RUN_DIFFERS,
                         sink,
                         &actual,
@@ -259,8 +266,10 @@ impl<'a> Checker<'a> {
                 };
                 Ok(self.sinks().filter_map(compare).collect())
             }
-            Property::Tables => self.second_run(tables),
-            Property::Sensitive(source, field) => self.sensitive(source, field, tables, first),
+            PipelineProperty::Tables => self.second_run(tables),
+            PipelineProperty::Sensitive(source, field) => {
+                self.sensitive(source, field, tables, first)
+            }
         }
     }
 
@@ -280,13 +289,13 @@ impl<'a> Checker<'a> {
         })
     }
 
-    fn broken_rules(&self, stage: &StageRecord, captured: &Captured) -> Vec<Breach> {
+    fn broken_rules(&self, stage: &StageRecord, captured: &CapturedRun) -> Vec<PropertyViolation> {
         let broken = stage
             .rules
             .iter()
             .enumerate()
             .filter(|(_, count)| count.rows > 0 && count.on_fail != OnFail::Warn);
-        let mut breaches: Vec<Breach> = broken
+        let mut breaches: Vec<PropertyViolation> = broken
             .filter_map(|(index, count)| self.broken_rule(stage, index, count))
             .collect();
         let quarantined = if breaches.is_empty() {
@@ -314,9 +323,9 @@ impl<'a> Checker<'a> {
         stage: &StageRecord,
         index: usize,
         RuleCount { rule, title, .. }: &RuleCount,
-    ) -> Option<Breach> {
+    ) -> Option<PropertyViolation> {
         let of_contract = |on: &str, origin: &Origin, name: &str| {
-            Breach::new(
+            PropertyViolation::new(
                 &codes::BROKEN_CONTRACT,
                 on,
                 rule,
@@ -339,7 +348,7 @@ impl<'a> Checker<'a> {
             return None;
         }
         let promise = |origin| {
-            Breach::new(
+            PropertyViolation::new(
                 &codes::BROKEN_PROMISE,
                 name,
                 rule,
@@ -355,7 +364,7 @@ impl<'a> Checker<'a> {
                 (!is_expected(contract, rule))
                     .then(|| of_contract(name, &node.origin, &contract.name))
             }
-            _ if rule == "eval" => Some(Breach::new(
+            _ if rule == "eval" => Some(PropertyViolation::new(
                 &codes::FAILS,
                 name,
                 rule,
@@ -381,7 +390,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Rows that a check of the data quarantines would make most assertions false, so these checks are switched off.
-    fn asserts(&self, tables: &[Table], first: &Captured) -> Checked {
+    fn asserts(&self, tables: &[TestTable], first: &CapturedRun) -> PropertyResult {
         let mut pipeline = self.pipeline.clone();
         for node in &mut pipeline.nodes {
             match &mut node.kind {
@@ -438,7 +447,7 @@ impl<'a> Checker<'a> {
                     .map(|stage| format!("; `{}` has {}", stage.name, plural(stage.passed, "row")))
                     .collect();
                 let message = format!("the assertion \"{title}\" is false{counts}");
-                breaches.push(Breach::new(
+                breaches.push(PropertyViolation::new(
                     &codes::UNACCOUNTED,
                     "",
                     title,
@@ -451,7 +460,12 @@ impl<'a> Checker<'a> {
     }
 
     /// Keys with `keep_first` or `keep_last` follow the order of the rows on purpose.
-    fn order(&self, first: &Captured, other: &Captured, when: &str) -> Vec<Breach> {
+    fn order(
+        &self,
+        first: &CapturedRun,
+        other: &CapturedRun,
+        when: &str,
+    ) -> Vec<PropertyViolation> {
         let has_chosen = |stage: &&StageRecord| {
             let binding = self.sink_of(stage).map_or_else(
                 || self.step_of(stage)?.0.contract.as_ref(),
@@ -473,11 +487,11 @@ impl<'a> Checker<'a> {
         });
         sinks
             .filter_map(|sink| {
-                Breach::unless_equal(
+                PropertyViolation::unless_equal(
                     &codes::DEPENDS_ON_ORDER,
                     sink,
-                    &Output::of(first, sink),
-                    &Output::of(other, sink),
+                    &ComparableOutput::of(first, sink),
+                    &ComparableOutput::of(other, sink),
                     when,
                 )
             })
@@ -501,19 +515,19 @@ impl<'a> Checker<'a> {
         })
     }
 
-    fn second_run(&self, tables: &[Table]) -> Checked {
-        let all_rows = |captured: &Captured, sink: &SinkNode| {
+    fn second_run(&self, tables: &[TestTable]) -> PropertyResult {
+        let all_rows = |captured: &CapturedRun, sink: &SinkNode| {
             captured
                 .sinks
                 .get(&sink.name)
-                .and_then(|(schema, batches)| Table::from_batches(schema, batches).ok())
+                .and_then(|(schema, batches)| TestTable::from_batches(schema, batches).ok())
                 .unwrap_or_default()
         };
         let mut firsts = Vec::new();
         for sink in self.tables() {
             let mut inputs = inputs(self.sources, tables, usize::MAX)?;
-            let empty = Table::new(sink.columns.iter().map(|column| &column.name), Vec::new());
-            inputs.before = Some(Before::new(sink, empty));
+            let empty = TestTable::new(sink.columns.iter().map(|column| &column.name), Vec::new());
+            inputs.before = Some(InitialRows::new(sink, empty));
             firsts.push((sink, capture(&self.pipeline, &inputs)?));
         }
         let mut breaches = Vec::new();
@@ -529,21 +543,26 @@ impl<'a> Checker<'a> {
                     )
                 })?;
             }
-            inputs.before = Some(Before::new(sink, all_rows(first, sink)));
+            inputs.before = Some(InitialRows::new(sink, all_rows(first, sink)));
             let (second, when) = (
-                Output::of(&capture(&self.pipeline, &inputs)?, sink),
+                ComparableOutput::of(&capture(&self.pipeline, &inputs)?, sink),
                 "after a second run on the same input",
             );
-            let first = Output::of(first, sink);
-            let mut breach =
-                Breach::unless_equal(&codes::SECOND_RUN_DIFFERS, sink, &second, &first, when);
+            let first = ComparableOutput::of(first, sink);
+            let mut breach = PropertyViolation::unless_equal(
+                &codes::SECOND_RUN_DIFFERS,
+                sink,
+                &second,
+                &first,
+                when,
+            );
             // A column may tell when its row was loaded. In a key, or in a table with a history, this adds rows in each run.
             if breach.is_none() && reads_clock(self.original) {
                 let later = with_clock(
                     &without_fail(self.original),
                     self.now + TimeDelta::seconds(1),
                 );
-                if Output::of(&capture(&later, &inputs)?, sink)
+                if ComparableOutput::of(&capture(&later, &inputs)?, sink)
                     .table
                     .rows
                     .len()
@@ -553,7 +572,7 @@ impl<'a> Checker<'a> {
                         "`{}` has more rows {when}, because `now()` has changed",
                         sink.name
                     );
-                    breach = Some(Breach::new(
+                    breach = Some(PropertyViolation::new(
                         &codes::SECOND_RUN_DIFFERS,
                         &sink.name,
                         "",
@@ -568,10 +587,16 @@ impl<'a> Checker<'a> {
     }
 
     /// A sink that has a field unmasked may also show it in other ways. Masked columns are left out, because the compiler judges them.
-    fn sensitive(&self, number: usize, at: usize, tables: &[Table], first: &Captured) -> Checked {
+    fn sensitive(
+        &self,
+        number: usize,
+        at: usize,
+        tables: &[TestTable],
+        first: &CapturedRun,
+    ) -> PropertyResult {
         let source = &self.sources[number];
         let field = &source.contract.fields[at];
-        let is_target = |other: &Source| {
+        let is_target = |other: &SyntheticSource| {
             other
                 .contract
                 .references
@@ -641,11 +666,12 @@ impl<'a> Checker<'a> {
             field.name, source.name
         );
         let compare = |(sink, masked): (&SinkNode, Vec<&String>)| {
-            let [actual, expected] = [first, &other]
-                .map(|captured| Output::of(captured, sink).only(|name| !masked.contains(&name)));
-            Some(Breach {
+            let [actual, expected] = [first, &other].map(|captured| {
+                ComparableOutput::of(captured, sink).only(|name| !masked.contains(&name))
+            });
+            Some(PropertyViolation {
                 rule: field.name.clone(),
-                ..Breach::unless_equal(
+                ..PropertyViolation::unless_equal(
                     &codes::DEPENDS_ON_SENSITIVE,
                     sink,
                     &actual,

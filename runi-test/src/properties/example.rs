@@ -1,11 +1,11 @@
 //! An `Examples:` block that is made from tables.
 
-use super::source::{Source, size};
+use super::source::{SyntheticSource, size};
 use crate::capture::INVALID;
 use crate::example::scenario_case;
 use crate::report::Outcome;
-use crate::table::Table;
-use runi_lang::ast::{self, Args, Examples, Spanned};
+use crate::table::TestTable;
+use runi_lang::ast::{self, ExamplesBlock, Spanned, TagArgs};
 use runi_lang::lower;
 use runi_lang::syntax::text::quote;
 use runi_lang::syntax::{FileKind, fmt, parse};
@@ -16,14 +16,14 @@ use runi_model::ir::Pipeline;
 const HEAD: &str = "Feature: F\n\nScenario: S\n";
 
 #[derive(Debug, Clone)]
-pub(super) struct Example {
-    given: Vec<(String, Table)>,
-    pub(super) then: Vec<(String, Table)>,
+pub(super) struct GeneratedExample {
+    given: Vec<(String, TestTable)>,
+    pub(super) then: Vec<(String, TestTable)>,
 }
 
-impl Example {
+impl GeneratedExample {
     /// It expects that no row is quarantined.
-    pub(super) fn new(sources: &[Source], tables: &[Table]) -> Self {
+    pub(super) fn new(sources: &[SyntheticSource], tables: &[TestTable]) -> Self {
         // A source without a table has no rows, but an example needs one table.
         let named = sources
             .iter()
@@ -35,17 +35,17 @@ impl Example {
             .collect();
         Self {
             given,
-            then: vec![(INVALID.to_owned(), Table::new(["rules"], Vec::new()))],
+            then: vec![(INVALID.to_owned(), TestTable::new(["rules"], Vec::new()))],
         }
     }
 
     /// As the compiler reads it.
-    pub(super) fn to_ast(&self) -> Examples {
+    pub(super) fn to_ast(&self) -> ExamplesBlock {
         fn spanned<T>(value: T) -> Spanned<T> {
             Spanned::new(value, TextRange::default())
         }
         let range = TextRange::default();
-        let table = |(name, table): &(String, Table)| ast::Table {
+        let table = |(name, table): &(String, TestTable)| ast::ExampleTable {
             name: Some(spanned(name.clone())),
             header: table.columns.iter().cloned().map(spanned).collect(),
             rows: table
@@ -62,9 +62,9 @@ impl Example {
             self.given.iter().map(table).collect(),
             self.then.iter().map(table).collect(),
         );
-        Examples {
+        ExamplesBlock {
             title: spanned(String::new()),
-            args: Args::default(),
+            args: TagArgs::default(),
             input,
             output,
             range,
@@ -123,7 +123,7 @@ impl Example {
     }
 }
 
-fn write_table(text: &mut String, keyword: &str, name: &str, table: &Table) {
+fn write_table(text: &mut String, keyword: &str, name: &str, table: &TestTable) {
     let is_word = name.chars().all(|c| c.is_alphanumeric() || c == '_');
     text.push_str(&format!(
         "{keyword} {}\n",

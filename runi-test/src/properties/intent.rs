@@ -1,10 +1,10 @@
 //! Tells promises, which have to hold for all valid rows, from checks of the data, which quarantine rows on purpose.
 
-use super::sql::{Part, mentions, parts};
+use super::sql::{ResolvedToken, mentions, parts};
 use crate::pipelines::contracts_mut;
 use crate::rules::key_name;
 use crate::suite::Suite;
-use runi_lang::check::Lookup;
+use runi_lang::check::WorkspaceLookup;
 use runi_model::contract::{Accept, Contract, Duplicates, OnFail};
 use runi_model::ir::{Condition, Node, NodeKind, Pipeline, RowAction, RowsNode};
 use runi_model::name::slug;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 /// What the author has written, and the pipeline does not contain.
 #[derive(Debug, Clone, Default, Serialize)]
-pub(crate) struct Intent {
+pub(crate) struct DeclaredIntent {
     /// The steps with `@on_fail(quarantine)` or `@on_fail(warn)`.
     pub(super) lenient: BTreeSet<String>,
     /// The fields of `@release`, without their contracts.
@@ -24,7 +24,7 @@ pub(crate) struct Intent {
     pub(super) accepted: Vec<Accept>,
 }
 
-impl Intent {
+impl DeclaredIntent {
     pub(crate) fn of(suite: &Suite<'_>, pipeline: &Pipeline) -> Self {
         let mut intent = Self::default();
         let Some(feature) = suite.workspace.feature(&pipeline.origin.path) else {
@@ -108,10 +108,10 @@ fn decides(rows: &RowsNode, sql: &str, bindings: &Bindings, columns: &Node) -> b
 fn asks_for_a_value(pipeline: &Pipeline, condition: &Condition) -> bool {
     let parts = parts(&condition.sql, &Bindings::new());
     let [
-        Part::Name(column),
-        Part::Name(is),
-        Part::Name(not),
-        Part::Name(null),
+        ResolvedToken::Name(column),
+        ResolvedToken::Name(is),
+        ResolvedToken::Name(not),
+        ResolvedToken::Name(null),
     ] = parts.as_slice()
     else {
         return false;
@@ -169,7 +169,7 @@ pub(super) fn is_promised_check(pipeline: &Pipeline, node: &Node, check: &Condit
 pub(super) fn compares_only_counts(assert: &Condition) -> bool {
     !parts(&assert.sql, &Bindings::new())
         .iter()
-        .any(|part| matches!(part, Part::Number(number) if number != "0"))
+        .any(|part| matches!(part, ResolvedToken::Number(number) if number != "0"))
 }
 
 /// Each rule by its name in the quarantine, with the policy that is written in the rule itself.

@@ -17,21 +17,21 @@ mod shrink;
 mod source;
 mod sql;
 
-pub(crate) use intent::Intent;
-pub use propose::{Proposal, Proposals};
+pub(crate) use intent::DeclaredIntent;
+pub use propose::{ExampleProposal, Proposals};
 
 use crate::capture::CaptureError;
 use crate::report::Outcome;
-use crate::table::Table;
-use checks::{Breach, Checked, Checker, Property};
-use example::Example;
+use crate::table::TestTable;
+use checks::{PipelineProperty, PropertyChecker, PropertyResult, PropertyViolation};
+use example::GeneratedExample;
 use runi_model::contract::Accept;
 use runi_model::diagnostics::properties as codes;
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::{RunRecord, StageKind};
-use samples::{Sample, samples};
+use samples::{InputSample, samples};
 use serde::Serialize;
-use source::{Source, size};
+use source::{SyntheticSource, size};
 use std::collections::BTreeSet;
 
 /// How many findings of a scenario are shrunk and shown.
@@ -48,7 +48,7 @@ pub struct Settings {
 
 /// A property that does not hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Finding {
+pub struct PropertyFinding {
     pub code: &'static str,
     /// `path:line` of the step, the sink or the assertion.
     pub place: String,
@@ -60,7 +60,7 @@ pub struct Finding {
     pub example_fails: bool,
 }
 
-impl Finding {
+impl PropertyFinding {
     /// The sentence above the example.
     #[must_use]
     pub fn about_example(&self) -> &'static str {
@@ -82,18 +82,18 @@ impl Finding {
 /// Checks all properties of a scenario.
 pub(crate) fn check(
     pipeline: &Pipeline,
-    intent: &Intent,
+    intent: &DeclaredIntent,
     settings: Settings,
 ) -> Result<Outcome, String> {
-    let sources = Source::all(pipeline)?;
+    let sources = SyntheticSource::all(pipeline)?;
     let samples = samples(pipeline, &sources, settings)?;
     let others = samples
         .get(1)
         .map(|sample| sample.tables.as_slice())
         .unwrap_or_default();
-    let checker = Checker::new(pipeline, intent, &sources, others);
+    let checker = PropertyChecker::new(pipeline, intent, &sources, others);
     let (mut found, mut notes, mut reached) = (
-        Vec::<(Breach, Property, &Sample)>::new(),
+        Vec::<(PropertyViolation, PipelineProperty, &InputSample)>::new(),
         BTreeSet::new(),
         BTreeSet::new(),
     );
@@ -102,14 +102,14 @@ pub(crate) fn check(
         .iter()
         .any(|node| matches!(node.kind, NodeKind::Query(_)));
     for (number, sample) in samples.iter().enumerate() {
-        let mut results: Vec<(Property, Checked)> = Vec::new();
+        let mut results: Vec<(PipelineProperty, PropertyResult)> = Vec::new();
         match checker.run(&sample.tables) {
             Err(error) => match checker.failure(error) {
                 // The test must not pass if nothing was checked, and each further sample would be as slow.
                 Err(error) if number == 0 || matches!(error, CaptureError::TooSlow { .. }) => {
                     return Err(error.to_string());
                 }
-                result => results.push((Property::Rules, result)),
+                result => results.push((PipelineProperty::Rules, result)),
             },
             Ok(first) => {
                 let sinks = first.record.stages.iter().filter(|stage| stage.rows_in > 0);
@@ -117,16 +117,18 @@ pub(crate) fn check(
                     sinks.filter_map(|stage| stage.name.strip_prefix("sink:").map(str::to_owned)),
                 );
                 let is_valid = sample.is_valid && is_valid(&first.record);
-                let applies = |property: &Property| match property {
-                    Property::Rules => true,
-                    Property::Asserts => is_valid,
-                    Property::Repeated | Property::Tables => is_valid && number < FIRST_SAMPLES,
-                    Property::Reversed | Property::SmallBatches => {
+                let applies = |property: &PipelineProperty| match property {
+                    PipelineProperty::Rules => true,
+                    PipelineProperty::Asserts => is_valid,
+                    PipelineProperty::Repeated | PipelineProperty::Tables => {
+                        is_valid && number < FIRST_SAMPLES
+                    }
+                    PipelineProperty::Reversed | PipelineProperty::SmallBatches => {
                         is_valid
                             && (has_select || number == 0)
                             && sample.tables.iter().any(|table| table.rows.len() > 1)
                     }
-                    Property::Sensitive(..) => is_valid && size(&sample.tables) > 0,
+                    PipelineProperty::Sensitive(..) => is_valid && size(&sample.tables) > 0,
                 };
                 for property in checker.properties().into_iter().filter(applies) {
                     results.push((property, checker.check(property, &sample.tables, &first)));
@@ -144,12 +146,13 @@ pub(crate) fn check(
                 .filter(|breach| sample.is_valid || breach.code.id == codes::FAILS.id)
             {
                 // If no two runs agree, every comparison of this sink fails.
-                let is_explained = |(known, cause, _): &(Breach, Property, &Sample)| {
-                    known.is_like(&breach)
-                        || *cause == Property::Repeated
-                            && known.on == breach.on
-                            && breach.expected.is_some()
-                };
+                let is_explained =
+                    |(known, cause, _): &(PropertyViolation, PipelineProperty, &InputSample)| {
+                        known.is_like(&breach)
+                            || *cause == PipelineProperty::Repeated
+                                && known.on == breach.on
+                                && breach.expected.is_some()
+                    };
                 match found.iter_mut().find(|known| is_explained(known)) {
                     None => found.push((breach, property, sample)),
                     // Fewer rows are shrunk sooner.
@@ -211,19 +214,19 @@ fn is_valid(record: &RunRecord) -> bool {
 
 fn finding(
     pipeline: &Pipeline,
-    checker: &Checker<'_>,
-    sources: &[Source],
-    breach: &Breach,
-    property: Property,
-    sample: &Sample,
-) -> Finding {
+    checker: &PropertyChecker<'_>,
+    sources: &[SyntheticSource],
+    breach: &PropertyViolation,
+    property: PipelineProperty,
+    sample: &InputSample,
+) -> PropertyFinding {
     let mut last = breach.clone();
     let tables = shrink::shrink(
         sources,
         &sample.tables,
         sample.is_valid,
         &sql::names(pipeline, &breach.on),
-        |tables: &[Table]| {
+        |tables: &[TestTable]| {
             let Some(tables) = shrink::filled(sources, tables) else {
                 return false;
             };
@@ -244,7 +247,7 @@ fn finding(
                 .is_some()
         },
     );
-    let mut example = Example::new(sources, &tables);
+    let mut example = GeneratedExample::new(sources, &tables);
     let expected = last.expected.as_ref().map(output::printable);
     if let Some(expected) = expected.filter(|table| !table.columns.is_empty()) {
         example.then = vec![(last.on.clone(), expected)];
@@ -256,7 +259,7 @@ fn finding(
     };
     let until = (chrono::Utc::now() + chrono::Months::new(12)).format("%Y-12-31");
     let code = last.code.id;
-    Finding {
+    PropertyFinding {
         code,
         place: format!("{}:{}", last.origin.path, last.origin.line),
         help: format!(

@@ -1,8 +1,8 @@
 //! Runs a scenario on tables, and compares what its sinks get.
 
-use super::source::{Source, is_printable};
-use crate::capture::{CaptureError, Captured, Inputs};
-use crate::table::{Row, Table};
+use super::source::{SyntheticSource, is_printable};
+use crate::capture::{CaptureError, CapturedRun, TestInputs};
+use crate::table::{TestRow, TestTable};
 use runi_engine::error::EngineError;
 use runi_model::contract::Mask;
 use runi_model::ir::{Location, SinkNode};
@@ -11,35 +11,35 @@ use std::collections::BTreeSet;
 
 /// Writes the rows of a source to files with at most `batch` rows. No batch of a run has rows of two files.
 pub(super) fn add_input(
-    inputs: &mut Inputs,
+    inputs: &mut TestInputs,
     name: &str,
-    table: &Table,
+    table: &TestTable,
     batch: usize,
 ) -> Result<(), CaptureError> {
     let stem = inputs.locations.len();
-    let chunks: Vec<&[Row]> = if table.rows.is_empty() {
+    let chunks: Vec<&[TestRow]> = if table.rows.is_empty() {
         vec![&[]]
     } else {
         table.rows.chunks(batch).collect()
     };
     for (number, rows) in chunks.into_iter().enumerate() {
         let path = inputs.root.join(format!("{stem}-{number:06}.csv"));
-        let text = Table::new(&table.columns, rows.to_vec()).to_input();
+        let text = TestTable::new(&table.columns, rows.to_vec()).to_input();
         std::fs::write(&path, text).map_err(EngineError::io("write", &path))?;
     }
     inputs.locations.insert(
         name.to_owned(),
-        Location::new(format!("{stem}-*.csv"), Table::input_format()),
+        Location::new(format!("{stem}-*.csv"), TestTable::input_format()),
     );
     Ok(())
 }
 
 pub(super) fn inputs(
-    sources: &[Source],
-    tables: &[Table],
+    sources: &[SyntheticSource],
+    tables: &[TestTable],
     batch: usize,
-) -> Result<Inputs, CaptureError> {
-    let mut inputs = Inputs::temporary()?;
+) -> Result<TestInputs, CaptureError> {
+    let mut inputs = TestInputs::temporary()?;
     for (source, table) in sources.iter().zip(tables) {
         add_input(&mut inputs, &source.name, table, batch)?;
     }
@@ -47,7 +47,7 @@ pub(super) fn inputs(
 }
 
 /// The columns that an example can contain.
-pub(super) fn printable(table: &Table) -> Table {
+pub(super) fn printable(table: &TestTable) -> TestTable {
     let is_clean = |at: usize| {
         table
             .rows
@@ -64,13 +64,13 @@ pub(super) fn printable(table: &Table) -> Table {
 
 /// The rows of a sink, without encrypted columns, which differ even for equal values.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Output {
-    pub(super) table: Table,
+pub(super) struct ComparableOutput {
+    pub(super) table: TestTable,
     floats: BTreeSet<String>,
 }
 
-impl Output {
-    pub(super) fn of(captured: &Captured, sink: &SinkNode) -> Self {
+impl ComparableOutput {
+    pub(super) fn of(captured: &CapturedRun, sink: &SinkNode) -> Self {
         let Some((schema, batches)) = captured.sinks.get(&sink.name) else {
             return Self::default();
         };
@@ -81,7 +81,7 @@ impl Output {
             .map(|field| field.name().clone())
             .collect();
         let all = Self {
-            table: Table::from_batches(schema, batches).unwrap_or_default(),
+            table: TestTable::from_batches(schema, batches).unwrap_or_default(),
             floats,
         };
         all.only(|name| {

@@ -1,16 +1,16 @@
 //! Proposes examples that cover what no test covers. They expect what the scenario writes today.
 
 use super::Settings;
-use super::example::Example;
-use super::output::{Output, inputs, printable};
-use super::samples::{Sample, samples};
+use super::example::GeneratedExample;
+use super::output::{ComparableOutput, inputs, printable};
+use super::samples::{InputSample, samples};
 use super::shrink::{filled, shrink};
-use super::source::{Source, remove_orphans};
+use super::source::{SyntheticSource, remove_orphans};
 use super::sql::{names, with_clock};
-use crate::capture::{Captured, INVALID, capture};
+use crate::capture::{CapturedRun, INVALID, capture};
 use crate::coverage::{Coverage, Item};
 use crate::suite::{Definition, Selection, Suite, Test};
-use crate::table::Table;
+use crate::table::TestTable;
 use chrono::{TimeDelta, Utc};
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, MAX_BYTES, parse};
@@ -28,7 +28,7 @@ const ITEMS: usize = 12;
 const LATER: TimeDelta = TimeDelta::seconds(4000 * 86_400 + 26_723);
 
 #[derive(Debug, Clone)]
-pub struct Proposal {
+pub struct ExampleProposal {
     /// The feature file, relative to the workspace.
     pub path: String,
     /// The slug of the scenario.
@@ -42,7 +42,7 @@ pub struct Proposal {
 
 #[derive(Debug, Clone, Default)]
 pub struct Proposals {
-    pub examples: Vec<Proposal>,
+    pub examples: Vec<ExampleProposal>,
     /// What neither a test nor a proposal covers.
     pub unreached: Vec<Item>,
     /// The scenarios for which there are no rows, each with the reason.
@@ -91,11 +91,11 @@ impl Proposals {
         let Some(scenario) = scenario else {
             return Ok(());
         };
-        let search = Search {
+        let search = ProposalSearch {
             suite,
             pipeline,
             selection: Selection::of_scenario(&pipeline.slug),
-            sources: Source::all(pipeline)?,
+            sources: SyntheticSource::all(pipeline)?,
         };
         let own: Vec<Item> = Coverage::measure(suite, &search.selection, &[]).items;
         let mut titles: BTreeSet<String> = scenario
@@ -104,7 +104,7 @@ impl Proposals {
             .map(|example| example.title.value.clone())
             .collect();
         let is_done = |open: &BTreeSet<Item>| own.iter().all(|item| !open.contains(item));
-        let mut waiting: Vec<(Sample, usize)> = Vec::new();
+        let mut waiting: Vec<(InputSample, usize)> = Vec::new();
         if !is_done(open) {
             waiting.extend(
                 samples(pipeline, &search.sources, settings)?
@@ -145,7 +145,7 @@ impl Proposals {
             let tangled = (!sample.is_valid && !references.is_empty())
                 .then(|| search.tangled(&sample.tables))
                 .flatten();
-            let reaches_all = |tables: &[Table]| {
+            let reaches_all = |tables: &[TestTable]| {
                 search
                     .reached(tables)
                     .is_some_and(|reached| reached.is_superset(&wanted))
@@ -198,7 +198,7 @@ impl Proposals {
                 pipeline.slug.clone(),
                 scenario.range.end().into(),
             );
-            self.examples.push(Proposal {
+            self.examples.push(ExampleProposal {
                 path,
                 scenario: slug,
                 text: example.to_text(&title),
@@ -217,7 +217,7 @@ impl Proposals {
     /// The path of a file that the compiler could not read afterwards.
     pub fn files(&self, suite: &Suite<'_>) -> Result<BTreeMap<&str, (String, String)>, &str> {
         let mut files = BTreeMap::new();
-        let mut examples: Vec<&Proposal> = self.examples.iter().collect();
+        let mut examples: Vec<&ExampleProposal> = self.examples.iter().collect();
         examples.sort_by_key(|example| example.end);
         for example in examples.into_iter().rev() {
             let Some(old) = suite.workspace.text(&example.path) else {
@@ -268,19 +268,19 @@ impl Proposals {
     }
 }
 
-struct Search<'a> {
+struct ProposalSearch<'a> {
     suite: &'a Suite<'a>,
     pipeline: &'a Pipeline,
     selection: Selection,
-    sources: Vec<Source>,
+    sources: Vec<SyntheticSource>,
 }
 
-impl Search<'_> {
+impl ProposalSearch<'_> {
     /// What an example with these tables covers. `None` if it cannot run.
-    fn reached(&self, tables: &[Table]) -> Option<BTreeSet<Item>> {
+    fn reached(&self, tables: &[TestTable]) -> Option<BTreeSet<Item>> {
         let definition = Definition::ScenarioExample(
             self.pipeline,
-            Example::new(&self.sources, tables).to_ast(),
+            GeneratedExample::new(&self.sources, tables).to_ast(),
         );
         let test = Test {
             name: String::new(),
@@ -298,12 +298,12 @@ impl Search<'_> {
     }
 
     /// `tables` have all columns.
-    fn run(&self, pipeline: &Pipeline, tables: &[Table]) -> Option<Captured> {
+    fn run(&self, pipeline: &Pipeline, tables: &[TestTable]) -> Option<CapturedRun> {
         capture(pipeline, &inputs(&self.sources, tables, usize::MAX).ok()?).ok()
     }
 
     /// The sinks that get rows.
-    fn written(&self, tables: &[Table]) -> BTreeSet<String> {
+    fn written(&self, tables: &[TestTable]) -> BTreeSet<String> {
         let stages = filled(&self.sources, tables)
             .and_then(|full| self.run(self.pipeline, &full))
             .into_iter()
@@ -315,7 +315,7 @@ impl Search<'_> {
     }
 
     /// The number of rows that break a reference and another rule.
-    fn tangled(&self, tables: &[Table]) -> Option<usize> {
+    fn tangled(&self, tables: &[TestTable]) -> Option<usize> {
         let rows = self
             .run(self.pipeline, &filled(&self.sources, tables)?)?
             .quarantined();
@@ -330,7 +330,7 @@ impl Search<'_> {
     }
 
     /// Divides the largest table.
-    fn halves(&self, sample: &Sample) -> Vec<Sample> {
+    fn halves(&self, sample: &InputSample) -> Vec<InputSample> {
         let Some((at, table)) = sample
             .tables
             .iter()
@@ -356,7 +356,7 @@ impl Search<'_> {
     }
 
     /// The example with the actual outputs, but without the columns that depend on chance, on the clock, or on the order of the rows.
-    fn example(&self, tables: &[Table]) -> Option<Example> {
+    fn example(&self, tables: &[TestTable]) -> Option<GeneratedExample> {
         let full = filled(&self.sources, tables)?;
         let mut reversed = full.clone();
         reversed.iter_mut().for_each(|table| table.rows.reverse());
@@ -365,7 +365,7 @@ impl Search<'_> {
             self.run(self.pipeline, &full)?,
             self.run(&with_clock(self.pipeline, Utc::now() + LATER), &reversed)?,
         );
-        let mut example = Example::new(&self.sources, tables);
+        let mut example = GeneratedExample::new(&self.sources, tables);
         example.then.clear();
         for sink in self
             .pipeline
@@ -373,8 +373,11 @@ impl Search<'_> {
             .iter()
             .filter(|sink| sink.route != Route::Invalid)
         {
-            let (now, later) = (Output::of(&now, sink), Output::of(&later, sink));
-            let cells = |table: &Table, name: &String| -> BTreeSet<Option<String>> {
+            let (now, later) = (
+                ComparableOutput::of(&now, sink),
+                ComparableOutput::of(&later, sink),
+            );
+            let cells = |table: &TestTable, name: &String| -> BTreeSet<Option<String>> {
                 table
                     .position(name)
                     .iter()
@@ -404,7 +407,7 @@ impl Search<'_> {
                 example.then.push((sink.name.clone(), kept.table));
             }
         }
-        let reasons = |captured: &Captured| {
+        let reasons = |captured: &CapturedRun| {
             captured
                 .quarantined()
                 .into_iter()
@@ -412,7 +415,7 @@ impl Search<'_> {
                 .collect::<Vec<_>>()
         };
         let (mut ours, mut theirs) = (reasons(&now), reasons(&later));
-        let quarantine = Table::new(["stage", "rules"], ours.clone());
+        let quarantine = TestTable::new(["stage", "rules"], ours.clone());
         ours.sort();
         theirs.sort();
         // A column of the rows may hide one of the reasons.

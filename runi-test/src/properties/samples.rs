@@ -4,12 +4,12 @@
 //! therefore starts with its rows, and then gets other cells wherever the contract allows them.
 
 use super::Settings;
-use super::source::{Cell, Source, connect, fit, is_printable, remove_orphans};
-use super::sql::{Hints, Part};
+use super::source::{SampleCell, SyntheticSource, connect, fit, is_printable, remove_orphans};
+use super::sql::{ResolvedToken, SqlHints};
 use crate::synth::random::{derive, index};
 use crate::synth::scale::{from_integers, scale, to_integers};
 use crate::synth::{Generator, Options, SynthError};
-use crate::table::Table;
+use crate::table::TestTable;
 use runi_engine::source::plain;
 use runi_engine::sql::types::to_arrow;
 use runi_lang::check::ContractEntry;
@@ -28,16 +28,16 @@ const FEW: usize = 4;
 
 /// A table for each source.
 #[derive(Debug, Clone)]
-pub(super) struct Sample {
-    pub(super) tables: Vec<Table>,
+pub(super) struct InputSample {
+    pub(super) tables: Vec<TestTable>,
     /// Whether all rows keep their contracts.
     pub(super) is_valid: bool,
 }
 
 /// A sequence of random numbers.
-struct Dice(u64);
+struct SampleRng(u64);
 
-impl Dice {
+impl SampleRng {
     fn below(&mut self, count: usize) -> usize {
         self.0 = derive(self.0, 0);
         index(self.0, count)
@@ -50,18 +50,18 @@ impl Dice {
 
 pub(super) fn samples(
     pipeline: &Pipeline,
-    sources: &[Source],
+    sources: &[SyntheticSource],
     settings: Settings,
-) -> Result<Vec<Sample>, String> {
+) -> Result<Vec<InputSample>, String> {
     let fields: Vec<&str> = sources
         .iter()
         .flat_map(|source| &source.contract.fields)
         .map(|field| field.name.as_str())
         .collect();
-    let mut mixer = Mixer {
+    let mut mixer = SampleMixer {
         sources,
-        hints: Hints::of(pipeline, &fields),
-        dice: Dice(settings.seed),
+        hints: SqlHints::of(pipeline, &fields),
+        dice: SampleRng(settings.seed),
     };
     let (plain, mut violating) = generate(sources, settings)?;
     let mut samples = Vec::new();
@@ -71,7 +71,7 @@ pub(super) fn samples(
         mixer.vary(&mut tables, variety);
         mixer.join(&mut tables);
         connect(sources, &mut tables);
-        samples.push(Sample {
+        samples.push(InputSample {
             tables,
             is_valid: true,
         });
@@ -89,7 +89,7 @@ pub(super) fn samples(
             }
         }
         remove_orphans(sources, &mut tables);
-        samples.push(Sample {
+        samples.push(InputSample {
             tables,
             is_valid: true,
         });
@@ -98,7 +98,7 @@ pub(super) fn samples(
     if mixer.combine(&mut combined) {
         mixer.join(&mut combined);
         connect(sources, &mut combined);
-        samples.push(Sample {
+        samples.push(InputSample {
             tables: combined,
             is_valid: true,
         });
@@ -111,7 +111,7 @@ pub(super) fn samples(
             .zip(table.rows.iter_mut().skip(1))
             .for_each(|(at, row)| row[at] = Some("wrong".to_owned()));
     }
-    samples.push(Sample {
+    samples.push(InputSample {
         tables: violating,
         is_valid: false,
     });
@@ -122,7 +122,7 @@ pub(super) fn samples(
 }
 
 /// The positions of the fields in which a text can have the wrong type.
-fn typed(source: &Source) -> impl Iterator<Item = usize> {
+fn typed(source: &SyntheticSource) -> impl Iterator<Item = usize> {
     let fields = source.contract.fields.iter().enumerate();
     fields
         .filter(|(_, field)| !matches!(field.ty, DataType::String | DataType::Enum(_)))
@@ -130,7 +130,7 @@ fn typed(source: &Source) -> impl Iterator<Item = usize> {
 }
 
 /// Lets the rows that break a rule, or will get a cell of the wrong type, refer to a row that stays valid. So they break only one rule.
-fn refer_to_first_rows(sources: &[Source], tables: &mut [Table]) {
+fn refer_to_first_rows(sources: &[SyntheticSource], tables: &mut [TestTable]) {
     for (number, source) in sources.iter().enumerate() {
         let (wrong, broken) = (
             1..=typed(source).count(),
@@ -161,14 +161,14 @@ fn refer_to_first_rows(sources: &[Source], tables: &mut [Table]) {
 }
 
 /// A source with `since=` fails on purpose if a row is from the future.
-fn remove_future(pipeline: &Pipeline, sources: &[Source], sample: &mut Sample) {
+fn remove_future(pipeline: &Pipeline, sources: &[SyntheticSource], sample: &mut InputSample) {
     let today = chrono::Utc::now().date_naive();
     for (source, table) in sources.iter().zip(&mut sample.tables) {
         let mut own = pipeline
             .sources()
             .filter(|(node, _)| node.name == source.name);
         let since = own.find_map(|(_, read)| source.position(&read.since.as_ref()?.column));
-        let day = |cell: &Cell| cell.as_ref()?.get(..10)?.parse::<chrono::NaiveDate>().ok();
+        let day = |cell: &SampleCell| cell.as_ref()?.get(..10)?.parse::<chrono::NaiveDate>().ok();
         table.rows.retain(|row| {
             since
                 .and_then(|at| day(&row[at]))
@@ -181,8 +181,11 @@ fn remove_future(pipeline: &Pipeline, sources: &[Source], sample: &mut Sample) {
 }
 
 /// Valid rows, and the same with violating ones at their end.
-fn generate(sources: &[Source], settings: Settings) -> Result<(Vec<Table>, Vec<Table>), String> {
-    let entry = |source: &Source| ContractEntry {
+fn generate(
+    sources: &[SyntheticSource],
+    settings: Settings,
+) -> Result<(Vec<TestTable>, Vec<TestTable>), String> {
+    let entry = |source: &SyntheticSource| ContractEntry {
         binding: Arc::new(ContractBinding {
             contract: source.contract.clone(),
             hash: String::new(),
@@ -192,8 +195,8 @@ fn generate(sources: &[Source], settings: Settings) -> Result<(Vec<Table>, Vec<T
     let contracts: Vec<ContractEntry> = sources.iter().map(entry).collect();
     let mut options = Options::new(settings.rows, settings.seed);
     let (mut valid, mut violating) = (
-        vec![Table::default(); sources.len()],
-        vec![Table::default(); sources.len()],
+        vec![TestTable::default(); sources.len()],
+        vec![TestTable::default(); sources.len()],
     );
     let mut waiting: Vec<usize> = (0..sources.len()).collect();
     while !waiting.is_empty() {
@@ -232,8 +235,8 @@ fn generate(sources: &[Source], settings: Settings) -> Result<(Vec<Table>, Vec<T
         options.rows_of.insert(name.clone(), options.rows);
         let [good, bad] = batches;
         let kept = good.slice(0, good.num_rows().saturating_sub(bad.num_rows()));
-        valid[at] = Table::from_batches(&good.schema(), std::slice::from_ref(&good))?;
-        violating[at] = Table::from_batches(&good.schema(), &[kept, bad])?;
+        valid[at] = TestTable::from_batches(&good.schema(), std::slice::from_ref(&good))?;
+        violating[at] = TestTable::from_batches(&good.schema(), &[kept, bad])?;
         for table in [&mut valid[at], &mut violating[at]] {
             table
                 .rows
@@ -245,7 +248,7 @@ fn generate(sources: &[Source], settings: Settings) -> Result<(Vec<Table>, Vec<T
 }
 
 /// Replaces values at the limits of their types, unless `@range` asks for them.
-fn tame(source: &Source, table: &mut Table) {
+fn tame(source: &SyntheticSource, table: &mut TestTable) {
     // A rule may tie a field to a later one, or exclude the replacement. In the end, the value of another row is taken.
     for pass in 0..3 {
         for (at, field) in source.contract.fields.iter().enumerate() {
@@ -315,20 +318,22 @@ fn bounds(field: &Field, mut numbers: Vec<String>) -> Vec<String> {
 }
 
 /// A constant as values of a type, with the values beside it.
-fn neighbours(constant: &Part, ty: &DataType) -> Vec<String> {
+fn neighbours(constant: &ResolvedToken, ty: &DataType) -> Vec<String> {
     let texts = match (constant, ty) {
-        (Part::Text(text), DataType::String) => vec![
+        (ResolvedToken::Text(text), DataType::String) => vec![
             text.replace('%', ""),
             text.replace(['%', '_'], "x"),
             text.clone(),
         ],
-        (Part::Text(text), DataType::Enum(known)) if known.contains(text) => vec![text.clone()],
+        (ResolvedToken::Text(text), DataType::Enum(known)) if known.contains(text) => {
+            vec![text.clone()]
+        }
         // It may be compared with a length.
-        (Part::Number(number), DataType::String) => match number.parse::<usize>() {
+        (ResolvedToken::Number(number), DataType::String) => match number.parse::<usize>() {
             Ok(length @ 1..=100) => vec!["x".repeat(length), "x".repeat(length + 1)],
             _ => Vec::new(),
         },
-        (Part::Number(number), ty) if ty.is_numeric() => {
+        (ResolvedToken::Number(number), ty) if ty.is_numeric() => {
             let near = |number: f64| {
                 [number - 1.0, number.floor(), number.ceil(), number + 1.0]
                     .map(|number| number.to_string())
@@ -337,7 +342,10 @@ fn neighbours(constant: &Part, ty: &DataType) -> Vec<String> {
                 .chain(number.parse().into_iter().flat_map(near))
                 .collect()
         }
-        (Part::Text(text), DataType::Date | DataType::Time | DataType::Timestamp { .. }) => {
+        (
+            ResolvedToken::Text(text),
+            DataType::Date | DataType::Time | DataType::Timestamp { .. },
+        ) => {
             vec![text.clone()]
         }
         _ => Vec::new(),
@@ -365,15 +373,15 @@ fn neighbours(constant: &Part, ty: &DataType) -> Vec<String> {
     texts
 }
 
-struct Mixer<'a> {
-    sources: &'a [Source],
-    hints: Hints,
-    dice: Dice,
+struct SampleMixer<'a> {
+    sources: &'a [SyntheticSource],
+    hints: SqlHints,
+    dice: SampleRng,
 }
 
-impl Mixer<'_> {
+impl SampleMixer<'_> {
     /// The constants that follow the field in the SQL, and other values that often matter.
-    fn special(&self, field: &Field) -> [Vec<Cell>; 2] {
+    fn special(&self, field: &Field) -> [Vec<SampleCell>; 2] {
         let (mut own, mut others) = (Vec::new(), Vec::new());
         for (near, constant) in &self.hints.constants {
             let list = if near.as_ref() == Some(&field.name) {
@@ -388,7 +396,7 @@ impl Mixer<'_> {
         } else {
             &["", "ab", " Ab "]
         };
-        let mut common: Vec<Cell> = common
+        let mut common: Vec<SampleCell> = common
             .iter()
             .filter_map(|text| fit(text, &field.ty))
             .map(Some)
@@ -397,7 +405,7 @@ impl Mixer<'_> {
         // The smallest amounts are the ones that get rounded to zero.
         if matches!(field.ty, DataType::Decimal { .. }) {
             common.extend(
-                neighbours(&Part::Number("0".to_owned()), &field.ty)
+                neighbours(&ResolvedToken::Number("0".to_owned()), &field.ty)
                     .pop()
                     .map(Some),
             );
@@ -415,7 +423,7 @@ impl Mixer<'_> {
     }
 
     /// With `variety`, each column gets about this many different values.
-    fn vary(&mut self, tables: &mut [Table], variety: Option<usize>) {
+    fn vary(&mut self, tables: &mut [TestTable], variety: Option<usize>) {
         for (source, table) in self.sources.iter().zip(tables) {
             let fields = &source.contract.fields;
             for (at, field) in fields.iter().enumerate() {
@@ -423,14 +431,14 @@ impl Mixer<'_> {
                     continue;
                 }
                 let [own, others] = self.special(field);
-                let usual: Vec<Cell> = table.distinct(at).into_iter().map(Some).collect();
+                let usual: Vec<SampleCell> = table.distinct(at).into_iter().map(Some).collect();
                 let alike: Vec<usize> = (0..fields.len())
                     .filter(|other| {
                         *other != at && fields[*other].ty == field.ty && field.ty.is_ordered()
                     })
                     .collect();
                 let dice = &mut self.dice;
-                let few: Vec<Cell> = (0..variety.unwrap_or(0))
+                let few: Vec<SampleCell> = (0..variety.unwrap_or(0))
                     .filter_map(|_| dice.pick(&usual))
                     .collect();
                 source.edit(table, at, |_, row| match dice.below(20) {
@@ -446,9 +454,9 @@ impl Mixer<'_> {
 
     /// Rows for sums and products. In most of them, one number is a constant of the SQL, and the others are zero or one. In the rest, all numbers
     /// are at the bounds of their `@range`. Returns whether a cell was set.
-    fn combine(&mut self, tables: &mut [Table]) -> bool {
+    fn combine(&mut self, tables: &mut [TestTable]) -> bool {
         let numbers = self.hints.constants.iter().filter_map(|(_, part)| {
-            if let Part::Number(number) = part {
+            if let ResolvedToken::Number(number) = part {
                 Some(number)
             } else {
                 None
@@ -491,7 +499,7 @@ impl Mixer<'_> {
     }
 
     /// Gives most rows a partner in each source with which theirs is joined.
-    fn join(&mut self, tables: &mut [Table]) {
+    fn join(&mut self, tables: &mut [TestTable]) {
         let (sources, seed) = (self.sources, self.dice.below(usize::from(u16::MAX)) as u64);
         let with = |name: &String| {
             sources
@@ -525,7 +533,7 @@ impl Mixer<'_> {
                     sources[number].refers(&sources[number].contract.fields[at])
                 };
                 let mut copy = |to: (usize, usize), from: (usize, usize)| {
-                    let known: Vec<Cell> = tables[from.0]
+                    let known: Vec<SampleCell> = tables[from.0]
                         .rows
                         .iter()
                         .map(|row| row[from.1].clone())

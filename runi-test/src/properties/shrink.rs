@@ -1,15 +1,15 @@
 //! Makes tables smaller for as long as they still show something.
 
-use super::source::{Cell, Source, fit, remove_orphans, size};
+use super::source::{SampleCell, SyntheticSource, fit, remove_orphans, size};
 use crate::fill::{ExampleSource, fill};
-use crate::table::Table;
+use crate::table::TestTable;
 use std::collections::BTreeSet;
 
 /// How many smaller tables are tried. It is a number and not a time, so that the result is the same on each machine.
 const ATTEMPTS: usize = 250;
 
 /// Adds the columns that the tables omit, as an example does.
-pub(super) fn filled(sources: &[Source], tables: &[Table]) -> Option<Vec<Table>> {
+pub(super) fn filled(sources: &[SyntheticSource], tables: &[TestTable]) -> Option<Vec<TestTable>> {
     let contracts = sources.iter().map(|source| Some(&source.contract));
     let mut examples: Vec<_> = contracts
         .zip(tables)
@@ -19,7 +19,7 @@ pub(super) fn filled(sources: &[Source], tables: &[Table]) -> Option<Vec<Table>>
         })
         .collect();
     fill(&mut examples).ok()?;
-    let in_order = |(source, example): (&Source, &ExampleSource<'_>)| {
+    let in_order = |(source, example): (&SyntheticSource, &ExampleSource<'_>)| {
         example
             .table
             .select(source.contract.fields.iter().map(|field| &field.name))
@@ -27,8 +27,8 @@ pub(super) fn filled(sources: &[Source], tables: &[Table]) -> Option<Vec<Table>>
     Some(sources.iter().zip(&examples).map(in_order).collect())
 }
 
-fn broken(sources: &[Source], tables: &[Table]) -> Option<usize> {
-    let count = |(source, table): (&Source, Table)| {
+fn broken(sources: &[SyntheticSource], tables: &[TestTable]) -> Option<usize> {
+    let count = |(source, table): (&SyntheticSource, TestTable)| {
         Some(
             source
                 .broken(&table.rows)?
@@ -45,8 +45,8 @@ fn broken(sources: &[Source], tables: &[Table]) -> Option<usize> {
 }
 
 struct Shrinker<'a, F> {
-    sources: &'a [Source],
-    tables: Vec<Table>,
+    sources: &'a [SyntheticSource],
+    tables: Vec<TestTable>,
     shows: F,
     attempts: usize,
     /// How often the rows break rules of their sources. No simpler rows may break more.
@@ -56,12 +56,12 @@ struct Shrinker<'a, F> {
 /// Removes rows, then columns, and then simplifies cells. `shows` gets tables that may omit columns. Rows that refer to a removed row are
 /// removed with it, if `is_valid`. The columns in `read` stay, because the reader needs them even if an example would fill in the same values.
 pub(super) fn shrink(
-    sources: &[Source],
-    tables: &[Table],
+    sources: &[SyntheticSource],
+    tables: &[TestTable],
     is_valid: bool,
     read: &BTreeSet<String>,
-    shows: impl FnMut(&[Table]) -> bool,
-) -> Vec<Table> {
+    shows: impl FnMut(&[TestTable]) -> bool,
+) -> Vec<TestTable> {
     let mut shrinker = Shrinker {
         sources,
         tables: tables.to_vec(),
@@ -75,8 +75,8 @@ pub(super) fn shrink(
     shrinker.tables
 }
 
-impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
-    fn attempt(&mut self, tables: Vec<Table>) {
+impl<F: FnMut(&[TestTable]) -> bool> Shrinker<'_, F> {
+    fn attempt(&mut self, tables: Vec<TestTable>) {
         let Some(broken) = broken(self.sources, &tables).filter(|broken| *broken <= self.broken)
         else {
             return;
@@ -91,8 +91,8 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
     fn remove(
         &mut self,
         number: usize,
-        len: fn(&Table) -> usize,
-        cut: impl Fn(&mut Vec<Table>, std::ops::Range<usize>) -> bool,
+        len: fn(&TestTable) -> usize,
+        cut: impl Fn(&mut Vec<TestTable>, std::ops::Range<usize>) -> bool,
     ) {
         let mut width = len(&self.tables[number]);
         while width > 0 && self.attempts < ATTEMPTS {
@@ -118,7 +118,7 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
         loop {
             let before = size(&self.tables);
             for number in 0..sources.len() {
-                let cut = |tables: &mut Vec<Table>, range| {
+                let cut = |tables: &mut Vec<TestTable>, range| {
                     tables[number].rows.drain(range);
                     if is_valid {
                         remove_orphans(sources, tables);
@@ -135,7 +135,7 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
 
     fn columns(&mut self, read: &BTreeSet<String>) {
         for number in 0..self.tables.len() {
-            let cut = |tables: &mut Vec<Table>, range: std::ops::Range<usize>| {
+            let cut = |tables: &mut Vec<TestTable>, range: std::ops::Range<usize>| {
                 let removed: Vec<String> = tables[number].columns[range]
                     .iter()
                     .filter(|name| !read.contains(*name))
@@ -191,7 +191,7 @@ impl<F: FnMut(&[Table]) -> bool> Shrinker<'_, F> {
                         .flatten()
                         .any(|cell| cell == text)
                 };
-                let new: Cell = simple
+                let new: SampleCell = simple
                     .iter()
                     .chain(&days)
                     .filter_map(|text| fit(text, &field.ty))

@@ -1,7 +1,7 @@
 //! The rows of a source as text, and changes of their cells that keep its contract.
 
 use crate::rules::{compile_rules, explicit};
-use crate::table::{Row, Table};
+use crate::table::{TestRow, TestTable};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use runi_engine::rules::ContractRules;
@@ -13,10 +13,10 @@ use runi_model::ir::Pipeline;
 use runi_model::types::DataType;
 use std::collections::HashSet;
 
-pub(super) type Cell = Option<String>;
+pub(super) type SampleCell = Option<String>;
 
 /// A source that gets synthetic rows. Its tables have the fields of its contract, in their order.
-pub(super) struct Source {
+pub(super) struct SyntheticSource {
     pub(super) name: String,
     /// It has only the references that the scenario checks.
     pub(super) contract: Contract,
@@ -24,7 +24,7 @@ pub(super) struct Source {
     rules: ContractRules,
 }
 
-impl Source {
+impl SyntheticSource {
     /// The sources of a scenario, except for `type=previous`.
     pub(super) fn all(pipeline: &Pipeline) -> Result<Vec<Self>, String> {
         let mut found = Vec::new();
@@ -85,7 +85,7 @@ impl Source {
     }
 
     /// For each row, the rules of single rows that it breaks.
-    pub(super) fn broken(&self, rows: &[Row]) -> Option<Vec<Vec<usize>>> {
+    pub(super) fn broken(&self, rows: &[TestRow]) -> Option<Vec<Vec<usize>>> {
         let column = |(at, field): (usize, &Field)| {
             Some(
                 plain::values(
@@ -121,9 +121,9 @@ impl Source {
     /// references. Returns how many rows have the proposed value now.
     pub(super) fn edit(
         &self,
-        table: &mut Table,
+        table: &mut TestTable,
         at: usize,
-        mut propose: impl FnMut(usize, &Row) -> Option<Cell>,
+        mut propose: impl FnMut(usize, &TestRow) -> Option<SampleCell>,
     ) -> usize {
         let field = &self.contract.fields[at];
         let mut proposals = Vec::new();
@@ -136,7 +136,7 @@ impl Source {
                 None => {}
             }
         }
-        let old: Vec<Row> = proposals
+        let old: Vec<TestRow> = proposals
             .iter()
             .map(|(number, _)| table.rows[*number].clone())
             .collect();
@@ -157,14 +157,14 @@ impl Source {
         let keys: Vec<Vec<usize>> = keys
             .map(|key| key.iter().filter_map(|name| self.position(name)).collect())
             .collect();
-        let keys_of = |row: &Row| -> Vec<(usize, Row)> {
+        let keys_of = |row: &TestRow| -> Vec<(usize, TestRow)> {
             keys.iter()
                 .map(|key| key.iter().map(|at| row[*at].clone()).collect())
                 .enumerate()
                 .collect()
         };
         let mut taken = HashSet::new();
-        let repeated: HashSet<(usize, Row)> = table
+        let repeated: HashSet<(usize, TestRow)> = table
             .rows
             .iter()
             .flat_map(keys_of)
@@ -213,9 +213,9 @@ pub(super) fn is_printable(text: &str) -> bool {
 
 /// The column of a reference, and the values that it may have.
 fn allowed(
-    sources: &[Source],
-    tables: &[Table],
-    from: &Source,
+    sources: &[SyntheticSource],
+    tables: &[TestTable],
+    from: &SyntheticSource,
     reference: &Reference,
 ) -> Option<(usize, Vec<String>)> {
     let target = sources
@@ -233,7 +233,7 @@ fn allowed(
 }
 
 /// Lets references without a target refer to another row, and removes the rows for which this fails.
-pub(super) fn connect(sources: &[Source], tables: &mut [Table]) {
+pub(super) fn connect(sources: &[SyntheticSource], tables: &mut [TestTable]) {
     for (number, source) in sources.iter().enumerate() {
         for reference in &source.contract.references {
             let Some((at, known)) = allowed(sources, tables, source, reference) else {
@@ -249,7 +249,7 @@ pub(super) fn connect(sources: &[Source], tables: &mut [Table]) {
 }
 
 /// Removes the rows that refer to a missing one.
-pub(super) fn remove_orphans(sources: &[Source], tables: &mut [Table]) {
+pub(super) fn remove_orphans(sources: &[SyntheticSource], tables: &mut [TestTable]) {
     loop {
         let before = size(tables);
         for (number, source) in sources.iter().enumerate() {
@@ -269,6 +269,6 @@ pub(super) fn remove_orphans(sources: &[Source], tables: &mut [Table]) {
 }
 
 /// The number of rows.
-pub(super) fn size(tables: &[Table]) -> usize {
+pub(super) fn size(tables: &[TestTable]) -> usize {
     tables.iter().map(|table| table.rows.len()).sum()
 }

@@ -12,7 +12,7 @@ const REACH: usize = 6;
 
 /// A token, with parameters replaced by what they stand for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum ResolvedToken {
     Name(String),
     Number(String),
     Text(String),
@@ -20,7 +20,7 @@ pub(super) enum Part {
     Other,
 }
 
-pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<Part> {
+pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<ResolvedToken> {
     let tokens = Tokenizer::new(&GenericDialect {}, sql)
         .tokenize()
         .unwrap_or_default();
@@ -32,31 +32,31 @@ pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<Part> {
     {
         let next_sign = if token == Token::Minus { "-" } else { "" };
         parts.push(match token {
-            Token::Word(word) => Part::Name(word.value),
-            Token::Number(digits, _) => Part::Number(format!("{sign}{digits}")),
-            Token::SingleQuotedString(text) => Part::Text(text),
-            Token::Eq => Part::Equals,
+            Token::Word(word) => ResolvedToken::Name(word.value),
+            Token::Number(digits, _) => ResolvedToken::Number(format!("{sign}{digits}")),
+            Token::SingleQuotedString(text) => ResolvedToken::Text(text),
+            Token::Eq => ResolvedToken::Equals,
             Token::Placeholder(name) => match bindings
                 .iter()
                 .find(|(bound, _)| name.strip_prefix('$') == Some(bound))
             {
-                Some((_, Binding::Column(column))) => Part::Name(column.clone()),
+                Some((_, Binding::Column(column))) => ResolvedToken::Name(column.clone()),
                 Some((
                     _,
                     Binding::Value {
                         ty,
                         text: Some(text),
                     },
-                )) if ty.is_numeric() => Part::Number(text.clone()),
+                )) if ty.is_numeric() => ResolvedToken::Number(text.clone()),
                 Some((
                     _,
                     Binding::Value {
                         text: Some(text), ..
                     },
-                )) => Part::Text(text.clone()),
-                _ => Part::Other,
+                )) => ResolvedToken::Text(text.clone()),
+                _ => ResolvedToken::Other,
             },
-            _ => Part::Other,
+            _ => ResolvedToken::Other,
         });
         sign = next_sign;
     }
@@ -66,7 +66,7 @@ pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<Part> {
 pub(super) fn mentions(sql: &str, bindings: &Bindings, column: &str) -> bool {
     parts(sql, bindings)
         .iter()
-        .any(|part| matches!(part, Part::Name(name) if name == column))
+        .any(|part| matches!(part, ResolvedToken::Name(name) if name == column))
 }
 
 /// Calls `visit` with each expression and each `select` of the steps, checks and routes.
@@ -128,7 +128,7 @@ pub(super) fn names(pipeline: &Pipeline, step: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     each_sql(&mut pipeline, |sql, bindings| {
         names.extend(parts(sql, bindings).into_iter().filter_map(|part| {
-            if let Part::Name(name) = part {
+            if let ResolvedToken::Name(name) = part {
                 Some(name)
             } else {
                 None
@@ -175,16 +175,16 @@ pub(super) fn with_clock(pipeline: &Pipeline, at: DateTime<Utc>) -> Pipeline {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Hints {
+pub(super) struct SqlHints {
     /// Each constant, and the field that comes last before it.
-    pub(super) constants: Vec<(Option<String>, Part)>,
+    pub(super) constants: Vec<(Option<String>, ResolvedToken)>,
     /// All names in the SQL.
     pub(super) names: BTreeSet<String>,
     /// Fields that an `=` or a `using` compares.
     pub(super) joins: Vec<(String, String)>,
 }
 
-impl Hints {
+impl SqlHints {
     /// `fields` are the names of the fields of all sources.
     pub(super) fn of(pipeline: &Pipeline, fields: &[&str]) -> Self {
         let mut renamed = Vec::new();
@@ -213,9 +213,9 @@ impl Hints {
                 }
             }
         }
-        let field = |part: &Part| match part {
-            Part::Name(name) if fields.contains(&name.as_str()) => Some(name.clone()),
-            Part::Name(name) => renamed
+        let field = |part: &ResolvedToken| match part {
+            ResolvedToken::Name(name) if fields.contains(&name.as_str()) => Some(name.clone()),
+            ResolvedToken::Name(name) => renamed
                 .iter()
                 .find(|(new, _)| new == name)
                 .map(|(_, old)| old.clone()),
@@ -229,21 +229,23 @@ impl Hints {
             let parts = parts(sql, bindings);
             for (at, part) in parts.iter().enumerate() {
                 let (before, after) = (parts.iter().take(at).rev(), parts.iter().skip(at + 1));
-                let is_column = |part: &&Part| matches!(part, Part::Name(_) | Part::Other);
+                let is_column = |part: &&ResolvedToken| {
+                    matches!(part, ResolvedToken::Name(_) | ResolvedToken::Other)
+                };
                 match part {
-                    Part::Number(_) | Part::Text(_) => hints.constants.push((before.clone().find_map(field), part.clone())),
-                    Part::Equals => {
+                    ResolvedToken::Number(_) | ResolvedToken::Text(_) => hints.constants.push((before.clone().find_map(field), part.clone())),
+                    ResolvedToken::Equals => {
                         let left = before.take(REACH).take_while(is_column).find_map(field);
                         hints.joins.extend(left.zip(after.take(REACH).take_while(is_column).find_map(field)));
                     }
-                    Part::Name(word) if word.eq_ignore_ascii_case("using") => {
-                        let names = after.take_while(|part| **part == Part::Other || field(part).is_some()).filter_map(field);
+                    ResolvedToken::Name(word) if word.eq_ignore_ascii_case("using") => {
+                        let names = after.take_while(|part| **part == ResolvedToken::Other || field(part).is_some()).filter_map(field);
                         hints.joins.extend(names.map(|name| (name.clone(), name)));
                     }
                     // Subqueries, aliases and natural joins hide which columns meet. Equal names are the best guess.
-                    Part::Name(word)
+                    ResolvedToken::Name(word)
                         if ["natural", "exists", "in", "intersect", "except"].contains(&word.to_lowercase().as_str())
-                            && parts.iter().any(|part| matches!(part, Part::Name(word) if word.eq_ignore_ascii_case("select"))) =>
+                            && parts.iter().any(|part| matches!(part, ResolvedToken::Name(word) if word.eq_ignore_ascii_case("select"))) =>
                     {
                         hints.joins.extend(before.take(2).find_map(field).zip(after.take(REACH).find_map(field)));
                         hints.joins.splice(0..0, fields.iter().map(|name| ((*name).to_owned(), (*name).to_owned())));

@@ -5,7 +5,7 @@ use super::{
     notes,
 };
 use crate::diff::TableDiff;
-use crate::table::Row;
+use crate::table::TestRow;
 use runi_model::markdown::{code, text};
 
 /// A wider table cannot be read in a comment.
@@ -136,7 +136,7 @@ fn table(diff: &TableDiff) -> String {
     let line = |change: &str, row: String, cells: Vec<String>| {
         format!("| {change} | {row} | {} |", cells.join(" | "))
     };
-    let plain = |row: &Row, is_added: bool| -> Vec<String> {
+    let plain = |row: &TestRow, is_added: bool| -> Vec<String> {
         shown
             .iter()
             .map(|at| {

@@ -1,12 +1,12 @@
 //! Generates the values of one field, which keep all rules that are only about this field.
 
-use super::domain::{Domain, MANY, Pick};
-use super::judge::{Judge, evaluate, replace, until_valid};
-use super::keys::Distinct;
-use super::like::{Hint, Learned};
-use super::numbers::Numbers;
+use super::domain::{MANY, ValueDomain, ValuePick};
+use super::judge::{RowValidator, evaluate, replace, until_valid};
+use super::keys::DistinctValues;
+use super::like::{LearnedField, SampleHint};
+use super::numbers::NumberDomain;
 use super::random::{below, derive};
-use super::{Failure, Result};
+use super::{GenerationFailure, Result};
 use arrow::array::{Array, ArrayRef, UInt64Array};
 use arrow::compute::{cast, take};
 use arrow::datatypes::DataType;
@@ -20,7 +20,7 @@ const USUAL_ATTEMPTS: u64 = 16;
 
 /// A cell that needs a value.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Cell {
+pub(super) struct CellRequest {
     pub row: u64,
     /// How often rules over several fields have rejected the row.
     pub attempt: u64,
@@ -28,7 +28,7 @@ pub(super) struct Cell {
     pub edge: Option<u64>,
 }
 
-impl Cell {
+impl CellRequest {
     pub(super) fn first(row: u64) -> Self {
         Self {
             row,
@@ -38,23 +38,23 @@ impl Cell {
     }
 }
 
-pub(super) enum Source {
-    Own(Domain),
+pub(super) enum ValueSource {
+    Own(ValueDomain),
     /// The values of another field in the first `rows` rows of its contract. A key may use `most` of them.
     Reference {
-        target: Box<Column>,
+        target: Box<ColumnGenerator>,
         rows: u64,
         most: u64,
     },
 }
 
-pub(super) struct Column {
+pub(super) struct ColumnGenerator {
     pub contract: String,
     pub name: String,
     pub ty: DataType,
     pub seed: u64,
-    pub source: Source,
-    pub judge: Judge,
+    pub source: ValueSource,
+    pub judge: RowValidator,
     /// Whether the values of the source need no check.
     pub is_exact: bool,
     /// Whether its usual texts are so few that the engine has judged all of them, and has accepted each.
@@ -67,34 +67,34 @@ pub(super) struct Column {
     /// The valid boundary values.
     pub edges: ArrayRef,
     /// Set if the field tells the rows of a key apart.
-    pub distinct: Option<Distinct>,
+    pub distinct: Option<DistinctValues>,
     /// Whether rules over several fields must not change the values, because others rely on them.
     pub is_pinned: bool,
-    pub learned: Option<Learned>,
+    pub learned: Option<LearnedField>,
 }
 
-impl Column {
-    pub(super) fn stuck(&self, row: u64) -> Failure {
-        Failure::Stuck {
+impl ColumnGenerator {
+    pub(super) fn stuck(&self, row: u64) -> GenerationFailure {
+        GenerationFailure::Stuck {
             contract: self.contract.clone(),
             fields: vec![self.name.clone()],
             row,
         }
     }
 
-    pub(super) fn numbers(&self) -> Option<&Numbers> {
-        if let Source::Own(Domain::Numbers(numbers)) = &self.source {
+    pub(super) fn numbers(&self) -> Option<&NumberDomain> {
+        if let ValueSource::Own(ValueDomain::Numbers(numbers)) = &self.source {
             Some(numbers)
         } else {
             None
         }
     }
 
-    /// How many different values [`Pick::Nth`] has. Some of them may be invalid.
+    /// How many different values [`ValuePick::Nth`] has. Some of them may be invalid.
     pub(super) fn count(&self) -> u64 {
         match &self.source {
-            Source::Own(domain) => domain.count(),
-            Source::Reference { most, .. } => *most,
+            ValueSource::Own(domain) => domain.count(),
+            ValueSource::Reference { most, .. } => *most,
         }
     }
 
@@ -112,18 +112,18 @@ impl Column {
     }
 
     /// Values that nobody has checked.
-    pub(super) fn pick(&self, picks: &[Pick]) -> Result<ArrayRef> {
+    pub(super) fn pick(&self, picks: &[ValuePick]) -> Result<ArrayRef> {
         match &self.source {
-            Source::Own(domain) => domain.values(picks, &self.ty, self.seed),
-            Source::Reference { target, rows, .. } => {
-                let row = |pick: &Pick| match *pick {
-                    Pick::Null | Pick::Number(_) => None,
-                    Pick::Any(hash) | Pick::Unusual(hash) => Some(below(hash, *rows)),
-                    Pick::Nth(row) => Some(row),
+            ValueSource::Own(domain) => domain.values(picks, &self.ty, self.seed),
+            ValueSource::Reference { target, rows, .. } => {
+                let row = |pick: &ValuePick| match *pick {
+                    ValuePick::Null | ValuePick::Number(_) => None,
+                    ValuePick::Any(hash) | ValuePick::Unusual(hash) => Some(below(hash, *rows)),
+                    ValuePick::Nth(row) => Some(row),
                 };
-                let cells: Vec<Cell> = picks
+                let cells: Vec<CellRequest> = picks
                     .iter()
-                    .map(|pick| Cell::first(row(pick).unwrap_or(0)))
+                    .map(|pick| CellRequest::first(row(pick).unwrap_or(0)))
                     .collect();
                 let present: UInt64Array = picks
                     .iter()
@@ -138,19 +138,20 @@ impl Column {
         }
     }
 
-    pub(super) fn values(&self, cells: &[Cell]) -> Result<ArrayRef> {
+    pub(super) fn values(&self, cells: &[CellRequest]) -> Result<ArrayRef> {
         if let Some(distinct) = &self.distinct {
-            let is_null = |cell: &Cell| match &self.learned {
-                Some(learned) => matches!(learned.hint(*cell, 0), Hint::Null),
+            let is_null = |cell: &CellRequest| match &self.learned {
+                Some(learned) => matches!(learned.hint(*cell, 0), SampleHint::Null),
                 None => below(derive(derive(self.seed, cell.row), cell.attempt), NULLS) == 0,
             };
             // The first two rows have the bounds, and a reference needs a value in each row of its target.
-            let may_be_null = |cell: &Cell| self.nullable && !self.is_pinned && cell.row >= 2;
-            let pick = |cell: &Cell| {
+            let may_be_null =
+                |cell: &CellRequest| self.nullable && !self.is_pinned && cell.row >= 2;
+            let pick = |cell: &CellRequest| {
                 if may_be_null(cell) && is_null(cell) {
-                    Pick::Null
+                    ValuePick::Null
                 } else {
-                    Pick::Nth(distinct.number(*cell))
+                    ValuePick::Nth(distinct.number(*cell))
                 }
             };
             return self.pick(&cells.iter().map(pick).collect::<Vec<_>>());
@@ -161,7 +162,7 @@ impl Column {
             for expr in self
                 .mends
                 .iter()
-                .filter(|_| attempt % 2 == 1 && matches!(self.source, Source::Own(_)))
+                .filter(|_| attempt % 2 == 1 && matches!(self.source, ValueSource::Own(_)))
             {
                 let mended = evaluate(expr, &self.judge.batch(&[Arc::clone(&values)])?, &self.ty)?;
                 values = replace(values, &mended, |at| mended.is_valid(at).then_some(at))?;
@@ -187,8 +188,8 @@ impl Column {
     }
 
     /// Whether the first draw gives these cells only null, and texts that are known to be valid.
-    fn needs_no_check(&self, cells: &[Cell]) -> bool {
-        let Source::Own(Domain::Texts(texts, _)) = &self.source else {
+    fn needs_no_check(&self, cells: &[CellRequest]) -> bool {
+        let ValueSource::Own(ValueDomain::Texts(texts, _)) = &self.source else {
             return false;
         };
         let is_valid = |table: ArrayRef| {
@@ -205,28 +206,30 @@ impl Column {
             })
     }
 
-    fn draw(&self, cells: &[Cell], attempt: u64) -> Result<ArrayRef> {
-        let is_usual = |cell: &Cell| cell.attempt + attempt < USUAL_ATTEMPTS;
-        let hint = |cell: &Cell| {
+    fn draw(&self, cells: &[CellRequest], attempt: u64) -> Result<ArrayRef> {
+        let is_usual = |cell: &CellRequest| cell.attempt + attempt < USUAL_ATTEMPTS;
+        let hint = |cell: &CellRequest| {
             self.learned
                 .as_ref()
                 .filter(|_| is_usual(cell))
                 .map(|learned| learned.hint(*cell, attempt))
         };
-        let pick = |cell: &Cell| {
+        let pick = |cell: &CellRequest| {
             let of_cell = derive(derive(self.seed, cell.row), cell.attempt);
             let mut hash = derive(of_cell, attempt + 1);
             match (hint(cell), self.numbers()) {
-                (Some(Hint::Null), _) if self.nullable => return Pick::Null,
-                (Some(Hint::Between(span)), Some(numbers)) => {
-                    return Pick::Number(numbers.between(span, hash));
+                (Some(SampleHint::Null), _) if self.nullable => return ValuePick::Null,
+                (Some(SampleHint::Between(span)), Some(numbers)) => {
+                    return ValuePick::Number(numbers.between(span, hash));
                 }
-                (Some(Hint::Same(value)), _) => hash = derive(derive(!self.seed, value), attempt),
+                (Some(SampleHint::Same(value)), _) => {
+                    hash = derive(derive(!self.seed, value), attempt)
+                }
                 // Another attempt must not make null more frequent.
                 (None, _)
                     if self.nullable && self.learned.is_none() && below(of_cell, NULLS) == 0 =>
                 {
-                    return Pick::Null;
+                    return ValuePick::Null;
                 }
                 // Some rules need null in many fields at once. So in one draw, all of them prefer it equally.
                 (None, _)
@@ -234,23 +237,23 @@ impl Column {
                         && cell.attempt >= 2 * USUAL_ATTEMPTS
                         && below(of_cell, 10) < [0, 5, 9][cell.attempt as usize % 3] =>
                 {
-                    return Pick::Null;
+                    return ValuePick::Null;
                 }
                 _ => {}
             }
             match &self.source {
                 // No row refers to a later one. So files with equally many rows join, and a reference to the own contract is a tree.
-                Source::Reference { rows, .. } if is_usual(cell) => {
-                    Pick::Nth(below(hash, (cell.row + 1).min(*rows)))
+                ValueSource::Reference { rows, .. } if is_usual(cell) => {
+                    ValuePick::Nth(below(hash, (cell.row + 1).min(*rows)))
                 }
-                _ if is_usual(cell) || hash.is_multiple_of(2) => Pick::Any(hash),
-                _ => Pick::Unusual(hash),
+                _ if is_usual(cell) || hash.is_multiple_of(2) => ValuePick::Any(hash),
+                _ => ValuePick::Unusual(hash),
             }
         };
         let values = self.pick(&cells.iter().map(pick).collect::<Vec<_>>())?;
         match (&self.learned, &self.source) {
-            (Some(learned), Source::Own(_)) => replace(values, learned.sample(), |at| {
-                if let Some(Hint::Copy(row)) = hint(&cells[at]) {
+            (Some(learned), ValueSource::Own(_)) => replace(values, learned.sample(), |at| {
+                if let Some(SampleHint::Copy(row)) = hint(&cells[at]) {
                     Some(row)
                 } else {
                     None

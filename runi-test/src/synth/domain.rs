@@ -1,11 +1,11 @@
 //! The values of a type, and how a column is made of them.
 
 use super::locale::Locale;
-use super::numbers::Numbers;
+use super::numbers::NumberDomain;
 use super::random::{below, derive, index, shuffle, starting_with};
 use super::scale::from_integers;
-use super::text::Texts;
-use super::{Failure, Result};
+use super::text::StringGenerator;
+use super::{GenerationFailure, Result};
 use arrow::array::{
     ArrayRef, AsArray, BinaryViewArray, BooleanArray, ListArray, MapArray, StringViewArray,
     StringViewBuilder, StructArray, UInt32Array, UInt64Array, new_null_array,
@@ -40,31 +40,31 @@ const JSON: [&str; 10] = [
 
 /// Which value a cell gets.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Pick {
+pub(super) enum ValuePick {
     Null,
     /// A usual value, for a hash.
     Any(u64),
     /// A value that may be unusual, for a hash.
     Unusual(u64),
-    /// Different numbers below [`Domain::count`] give different values.
+    /// Different numbers below [`ValueDomain::count`] give different values.
     Nth(u64),
-    /// This value of [`Numbers`].
+    /// This value of [`NumberDomain`].
     Number(i128),
 }
 
-pub(super) enum Domain {
-    Numbers(Box<Numbers>),
+pub(super) enum ValueDomain {
+    Numbers(Box<NumberDomain>),
     /// With the boundary values.
-    Texts(Texts, Vec<String>),
+    Texts(StringGenerator, Vec<String>),
     OneOf(ArrayRef),
     Bytes,
     /// With the smallest number of items.
-    List(Box<Domain>, u64),
-    Struct(Vec<Domain>),
-    Map(Box<Domain>, Box<Domain>),
+    List(Box<ValueDomain>, u64),
+    Struct(Vec<ValueDomain>),
+    Map(Box<ValueDomain>, Box<ValueDomain>),
 }
 
-impl Domain {
+impl ValueDomain {
     /// The values of a type without rules. The name tells what they mean.
     pub(super) fn of_type(name: &str, ty: &DataType, locale: &Locale) -> Result<Self> {
         let part = |name: &str, ty: &DataType| Self::of_type(name, ty, locale);
@@ -74,7 +74,7 @@ impl Domain {
             DataType::Enum(values) => Some(Self::OneOf(Arc::new(
                 StringViewArray::from_iter_values(values),
             ))),
-            DataType::String => Texts::ways(&field, &[], locale)
+            DataType::String => StringGenerator::ways(&field, &[], locale)
                 .into_iter()
                 .next()
                 .map(|texts| Self::Texts(texts, Vec::new())),
@@ -94,15 +94,15 @@ impl Domain {
                 Box::new(part(name, value)?),
             )),
             DataType::Interval | DataType::Null | DataType::Unknown => None,
-            _ => Numbers::new(&field, (i128::MIN, i128::MAX))?
+            _ => NumberDomain::new(&field, (i128::MIN, i128::MAX))?
                 .map(|numbers| Self::Numbers(Box::new(numbers))),
         };
         domain.ok_or_else(|| {
-            Failure::internal(format!("`{name}` has the type {ty}, which has no values"))
+            GenerationFailure::internal(format!("`{name}` has the type {ty}, which has no values"))
         })
     }
 
-    /// How many different values [`Pick::Nth`] has.
+    /// How many different values [`ValuePick::Nth`] has.
     pub(super) fn count(&self) -> u64 {
         match self {
             Self::Numbers(numbers) => numbers.count(),
@@ -123,29 +123,34 @@ impl Domain {
             Self::Bytes => Arc::new(BinaryViewArray::from_iter_values([[0_u8], [0xff]])),
             // The hash 0 gives the fewest items.
             Self::List(..) | Self::Map(..) | Self::Struct(_) => {
-                self.values(&[Pick::Any(0)], ty, 0)?
+                self.values(&[ValuePick::Any(0)], ty, 0)?
             }
         })
     }
 
-    /// `seed` orders the values of [`Pick::Nth`].
-    pub(super) fn values(&self, picks: &[Pick], ty: &ArrowType, seed: u64) -> Result<ArrayRef> {
+    /// `seed` orders the values of [`ValuePick::Nth`].
+    pub(super) fn values(
+        &self,
+        picks: &[ValuePick],
+        ty: &ArrowType,
+        seed: u64,
+    ) -> Result<ArrayRef> {
         let nulls = || {
             Some(
                 picks
                     .iter()
-                    .map(|pick| !matches!(pick, Pick::Null))
+                    .map(|pick| !matches!(pick, ValuePick::Null))
                     .collect::<NullBuffer>(),
             )
         };
         Ok(match (self, ty) {
             (Self::Numbers(numbers), _) => {
-                let value = |pick: &Pick| match *pick {
-                    Pick::Null => None,
-                    Pick::Any(hash) => Some(numbers.any(hash)),
-                    Pick::Unusual(hash) => Some(numbers.unusual(hash)),
-                    Pick::Nth(number) => Some(numbers.nth(number, seed)),
-                    Pick::Number(value) => Some(value),
+                let value = |pick: &ValuePick| match *pick {
+                    ValuePick::Null => None,
+                    ValuePick::Any(hash) => Some(numbers.any(hash)),
+                    ValuePick::Unusual(hash) => Some(numbers.unusual(hash)),
+                    ValuePick::Nth(number) => Some(numbers.nth(number, seed)),
+                    ValuePick::Number(value) => Some(value),
                 };
                 from_integers(picks.iter().map(value), ty)?
             }
@@ -153,13 +158,13 @@ impl Domain {
                 if picks.len() >= MANY
                     && picks
                         .iter()
-                        .all(|pick| matches!(pick, Pick::Any(_) | Pick::Null))
+                        .all(|pick| matches!(pick, ValuePick::Any(_) | ValuePick::Null))
                     && let Some((table, position)) = texts.table()
                 {
                     let positions: Vec<u32> = picks
                         .iter()
                         .map(|pick| {
-                            if let Pick::Any(hash) = pick {
+                            if let ValuePick::Any(hash) = pick {
                                 position(*hash)
                             } else {
                                 0
@@ -179,15 +184,15 @@ impl Domain {
                     (StringViewBuilder::with_capacity(picks.len()), String::new());
                 for pick in picks {
                     match *pick {
-                        Pick::Null | Pick::Number(_) => column.append_null(),
-                        Pick::Nth(number) => {
+                        ValuePick::Null | ValuePick::Number(_) => column.append_null(),
+                        ValuePick::Nth(number) => {
                             column.append_value(starting_with(edges, number, |number| {
                                 texts.nth(number, seed)
                             }))
                         }
-                        Pick::Unusual(hash) => column
+                        ValuePick::Unusual(hash) => column
                             .append_value(texts.nth(below(hash, texts.count().min(1 << 24)), seed)),
-                        Pick::Any(hash) => {
+                        ValuePick::Any(hash) => {
                             text.clear();
                             texts.any(hash, &mut text);
                             column.append_value(&text);
@@ -197,18 +202,20 @@ impl Domain {
                 Arc::new(column.finish())
             }
             (Self::OneOf(values), _) => {
-                let at = |pick: &Pick| match *pick {
-                    Pick::Null | Pick::Number(_) => None,
-                    Pick::Any(hash) | Pick::Unusual(hash) => Some(index(hash, values.len()) as u64),
-                    Pick::Nth(number) => Some(number),
+                let at = |pick: &ValuePick| match *pick {
+                    ValuePick::Null | ValuePick::Number(_) => None,
+                    ValuePick::Any(hash) | ValuePick::Unusual(hash) => {
+                        Some(index(hash, values.len()) as u64)
+                    }
+                    ValuePick::Nth(number) => Some(number),
                 };
                 take(values, &picks.iter().map(at).collect::<UInt64Array>(), None)?
             }
             (Self::Bytes, _) => {
-                let bytes = |pick: &Pick| match *pick {
-                    Pick::Null | Pick::Number(_) => None,
-                    Pick::Any(hash) | Pick::Unusual(hash) => Some(hash.to_be_bytes()),
-                    Pick::Nth(number) => Some(shuffle(number, u64::MAX, seed).to_be_bytes()),
+                let bytes = |pick: &ValuePick| match *pick {
+                    ValuePick::Null | ValuePick::Number(_) => None,
+                    ValuePick::Any(hash) | ValuePick::Unusual(hash) => Some(hash.to_be_bytes()),
+                    ValuePick::Nth(number) => Some(shuffle(number, u64::MAX, seed).to_be_bytes()),
                 };
                 Arc::new(picks.iter().map(bytes).collect::<BinaryViewArray>())
             }
@@ -218,7 +225,7 @@ impl Domain {
                     .zip(fields)
                     .zip(0..)
                     .map(|((domain, field), at)| {
-                        let picks: Vec<Pick> =
+                        let picks: Vec<ValuePick> =
                             picks.iter().map(|pick| domain.part(*pick, at)).collect();
                         domain.values(&picks, field.data_type(), seed)
                     });
@@ -245,8 +252,10 @@ impl Domain {
                 let most = MAX_ITEMS.min(key.count());
                 // The keys of one map follow each other, so they differ.
                 let (offsets, keys) = items(picks, (0, most), |pick, at| match pick {
-                    Pick::Any(hash) => Pick::Nth((hash % 8 + at) % key.count()),
-                    Pick::Unusual(hash) => Pick::Nth((hash % (1 << 24) + at) % key.count()),
+                    ValuePick::Any(hash) => ValuePick::Nth((hash % 8 + at) % key.count()),
+                    ValuePick::Unusual(hash) => {
+                        ValuePick::Nth((hash % (1 << 24) + at) % key.count())
+                    }
                     other => other,
                 });
                 let (_, values) = items(picks, (0, most), |pick, at| value.part(pick, at));
@@ -271,28 +280,30 @@ impl Domain {
     }
 
     /// The pick of a part with this domain, in a nested value with the pick `whole`.
-    fn part(&self, whole: Pick, at: u64) -> Pick {
+    fn part(&self, whole: ValuePick, at: u64) -> ValuePick {
         match whole {
-            Pick::Any(hash) if below(derive(!hash, at), 20) > 0 => Pick::Any(derive(hash, at)),
-            Pick::Unusual(hash) if below(derive(!hash, at), 20) > 0 => {
-                Pick::Unusual(derive(hash, at))
+            ValuePick::Any(hash) if below(derive(!hash, at), 20) > 0 => {
+                ValuePick::Any(derive(hash, at))
             }
-            Pick::Nth(number) => Pick::Nth(number % self.count().max(1)),
-            _ => Pick::Null,
+            ValuePick::Unusual(hash) if below(derive(!hash, at), 20) > 0 => {
+                ValuePick::Unusual(derive(hash, at))
+            }
+            ValuePick::Nth(number) => ValuePick::Nth(number % self.count().max(1)),
+            _ => ValuePick::Null,
         }
     }
 }
 
 /// The items of lists or maps, and where those of each begin.
 fn items(
-    picks: &[Pick],
+    picks: &[ValuePick],
     (least, more): (u64, u64),
-    item: impl Fn(Pick, u64) -> Pick,
-) -> (OffsetBuffer<i32>, Vec<Pick>) {
-    let length = |pick: &Pick| match *pick {
-        Pick::Null | Pick::Number(_) => 0,
-        Pick::Any(hash) | Pick::Unusual(hash) => least + below(hash, more + 1),
-        Pick::Nth(_) => least.max(1),
+    item: impl Fn(ValuePick, u64) -> ValuePick,
+) -> (OffsetBuffer<i32>, Vec<ValuePick>) {
+    let length = |pick: &ValuePick| match *pick {
+        ValuePick::Null | ValuePick::Number(_) => 0,
+        ValuePick::Any(hash) | ValuePick::Unusual(hash) => least + below(hash, more + 1),
+        ValuePick::Nth(_) => least.max(1),
     };
     let item = &item;
     let items = picks

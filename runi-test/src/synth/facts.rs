@@ -14,7 +14,7 @@ const MAX_BRANCHES: usize = 32;
 const MAX_DEMANDED_ITEMS: u16 = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Test {
+pub(super) enum ConstraintOperator {
     Less,
     AtMost,
     /// Equal to one of the operands.
@@ -29,7 +29,7 @@ pub(super) enum Test {
     Mend,
 }
 
-impl Test {
+impl ConstraintOperator {
     /// The same comparison with the sides swapped.
     fn mirrored(self) -> Self {
         match self {
@@ -55,9 +55,9 @@ impl Test {
 
 /// A field is compared with expressions that do not depend on it.
 #[derive(Debug, Clone)]
-pub(super) struct Fact {
+pub(super) struct FieldConstraint {
     pub field: usize,
-    pub test: Test,
+    pub test: ConstraintOperator,
     pub operands: Vec<String>,
     /// The fields in the operands.
     pub needs: Vec<usize>,
@@ -84,8 +84,8 @@ pub(super) fn fields_in(sql: &str, contract: &Contract) -> Vec<usize> {
 }
 
 /// The comparisons of a rule. Each has a fact for each field that it can be solved for, the best first.
-pub(super) fn comparisons(sql: &str, contract: &Contract) -> Vec<Vec<Fact>> {
-    let mut finder = Finder {
+pub(super) fn comparisons(sql: &str, contract: &Contract) -> Vec<Vec<FieldConstraint>> {
+    let mut finder = ConstraintFinder {
         contract,
         guards: Vec::new(),
         found: Vec::new(),
@@ -96,14 +96,14 @@ pub(super) fn comparisons(sql: &str, contract: &Contract) -> Vec<Vec<Fact>> {
     finder.found
 }
 
-struct Finder<'a> {
+struct ConstraintFinder<'a> {
     contract: &'a Contract,
     /// The conditions under which a `case` gets to the current expression.
     guards: Vec<String>,
-    found: Vec<Vec<Fact>>,
+    found: Vec<Vec<FieldConstraint>>,
 }
 
-impl Finder<'_> {
+impl ConstraintFinder<'_> {
     /// `holds` is the result that the expression should have.
     fn visit(&mut self, expr: &Expr, holds: bool, optional: bool) {
         if holds && let Some(fact) = self.mend(expr) {
@@ -133,7 +133,7 @@ impl Finder<'_> {
                 self.guards.truncate(outer);
             }
             Expr::IsNotDistinctFrom(left, right) if holds => {
-                self.compare(left, Test::Equal, right, optional)
+                self.compare(left, ConstraintOperator::Equal, right, optional)
             }
             Expr::Nested(inner) | Expr::IsTrue(inner) => self.visit(inner, holds, optional),
             Expr::UnaryOp {
@@ -152,11 +152,21 @@ impl Finder<'_> {
             }
             Expr::BinaryOp { left, op, right } => {
                 let test = match (op, holds) {
-                    (BinaryOperator::Lt, true) | (BinaryOperator::GtEq, false) => Test::Less,
-                    (BinaryOperator::LtEq, true) | (BinaryOperator::Gt, false) => Test::AtMost,
-                    (BinaryOperator::Eq, true) | (BinaryOperator::NotEq, false) => Test::Equal,
-                    (BinaryOperator::GtEq, true) | (BinaryOperator::Lt, false) => Test::AtLeast,
-                    (BinaryOperator::Gt, true) | (BinaryOperator::LtEq, false) => Test::More,
+                    (BinaryOperator::Lt, true) | (BinaryOperator::GtEq, false) => {
+                        ConstraintOperator::Less
+                    }
+                    (BinaryOperator::LtEq, true) | (BinaryOperator::Gt, false) => {
+                        ConstraintOperator::AtMost
+                    }
+                    (BinaryOperator::Eq, true) | (BinaryOperator::NotEq, false) => {
+                        ConstraintOperator::Equal
+                    }
+                    (BinaryOperator::GtEq, true) | (BinaryOperator::Lt, false) => {
+                        ConstraintOperator::AtLeast
+                    }
+                    (BinaryOperator::Gt, true) | (BinaryOperator::LtEq, false) => {
+                        ConstraintOperator::More
+                    }
                     _ => return,
                 };
                 self.compare(left, test, right, optional);
@@ -170,13 +180,21 @@ impl Finder<'_> {
                 let inside = holds != *negated;
                 self.compare(
                     expr,
-                    if inside { Test::AtLeast } else { Test::Less },
+                    if inside {
+                        ConstraintOperator::AtLeast
+                    } else {
+                        ConstraintOperator::Less
+                    },
                     low,
                     optional || !inside,
                 );
                 self.compare(
                     expr,
-                    if inside { Test::AtMost } else { Test::More },
+                    if inside {
+                        ConstraintOperator::AtMost
+                    } else {
+                        ConstraintOperator::More
+                    },
                     high,
                     optional || !inside,
                 );
@@ -188,7 +206,7 @@ impl Finder<'_> {
             } if holds != *negated => {
                 let fact = self.fact(
                     expr,
-                    Test::Equal,
+                    ConstraintOperator::Equal,
                     list.iter().map(ToString::to_string).collect(),
                     optional,
                 );
@@ -224,7 +242,7 @@ impl Finder<'_> {
     }
 
     /// How a field can be changed so that a condition holds.
-    fn mend(&self, condition: &Expr) -> Option<Fact> {
+    fn mend(&self, condition: &Expr) -> Option<FieldConstraint> {
         let (side, sql) = mended(condition)?;
         let (field, guards) = (self.field(side)?, self.guards.iter().map(String::as_str));
         let sql = format!(
@@ -238,9 +256,9 @@ impl Finder<'_> {
             .into_iter()
             .filter(|at| *at != field)
             .collect();
-        Some(Fact {
+        Some(FieldConstraint {
             field,
-            test: Test::Mend,
+            test: ConstraintOperator::Mend,
             operands: vec![sql],
             needs,
             optional: true,
@@ -248,27 +266,37 @@ impl Finder<'_> {
     }
 
     fn add_pattern(&mut self, side: &Expr, pattern: String, optional: bool) {
-        if let Some(fact) = self.fact(side, Test::Matches, Vec::new(), optional) {
-            self.found.push(vec![Fact {
+        if let Some(fact) = self.fact(side, ConstraintOperator::Matches, Vec::new(), optional) {
+            self.found.push(vec![FieldConstraint {
                 operands: vec![pattern],
                 ..fact
             }]);
         }
     }
 
-    fn compare(&mut self, left: &Expr, test: Test, right: &Expr, optional: bool) {
+    fn compare(&mut self, left: &Expr, test: ConstraintOperator, right: &Expr, optional: bool) {
         let (left_sql, right_sql) = (left.to_string(), right.to_string());
         if let [field] = arguments(left, "length")[..]
             && let Ok(length) = right_sql.parse::<u16>().map(i128::from)
         {
             let repeats = match test {
-                Test::Less | Test::AtMost => format!("0,{}", test.narrow((0, length), length).1),
-                Test::More | Test::AtLeast => format!("{},", test.narrow((0, length), length).0),
-                Test::Equal | Test::Matches | Test::Items | Test::Mend => length.to_string(),
+                ConstraintOperator::Less | ConstraintOperator::AtMost => {
+                    format!("0,{}", test.narrow((0, length), length).1)
+                }
+                ConstraintOperator::More | ConstraintOperator::AtLeast => {
+                    format!("{},", test.narrow((0, length), length).0)
+                }
+                ConstraintOperator::Equal
+                | ConstraintOperator::Matches
+                | ConstraintOperator::Items
+                | ConstraintOperator::Mend => length.to_string(),
             };
             self.add_pattern(field, format!("[a-z]{{{repeats}}}"), optional);
         }
-        if let ([field], Test::Equal | Test::AtLeast | Test::More) = (
+        if let (
+            [field],
+            ConstraintOperator::Equal | ConstraintOperator::AtLeast | ConstraintOperator::More,
+        ) = (
             &[
                 arguments(left, "array_length"),
                 arguments(left, "cardinality"),
@@ -277,14 +305,21 @@ impl Finder<'_> {
             test,
         ) && let Ok(items @ ..=MAX_DEMANDED_ITEMS) = right_sql.parse::<u16>()
         {
-            let least = u32::from(items) + u32::from(test == Test::More);
+            let least = u32::from(items) + u32::from(test == ConstraintOperator::More);
             self.found.extend(
-                self.fact(field, Test::Items, vec![least.to_string()], optional)
-                    .map(|fact| vec![fact]),
+                self.fact(
+                    field,
+                    ConstraintOperator::Items,
+                    vec![least.to_string()],
+                    optional,
+                )
+                .map(|fact| vec![fact]),
             );
         }
         let mut facts = Vec::new();
-        if let ([inner], Test::Less | Test::AtMost) = (&arguments(left, "abs")[..], test) {
+        if let ([inner], ConstraintOperator::Less | ConstraintOperator::AtMost) =
+            (&arguments(left, "abs")[..], test)
+        {
             self.solve(
                 inner,
                 test.mirrored(),
@@ -298,7 +333,7 @@ impl Finder<'_> {
             self.solve(left, test, right_sql, optional, &mut facts);
             self.solve(right, test.mirrored(), left_sql, optional, &mut facts);
         }
-        let stands_alone = |fact: &Fact| {
+        let stands_alone = |fact: &FieldConstraint| {
             [left, right]
                 .into_iter()
                 .any(|side| self.field(side) == Some(fact.field))
@@ -308,7 +343,14 @@ impl Finder<'_> {
     }
 
     /// Adds a fact for each field that is an operand in `side`, by moving the rest to the `other` side.
-    fn solve(&self, side: &Expr, test: Test, other: String, optional: bool, facts: &mut Vec<Fact>) {
+    fn solve(
+        &self,
+        side: &Expr,
+        test: ConstraintOperator,
+        other: String,
+        optional: bool,
+        facts: &mut Vec<FieldConstraint>,
+    ) {
         match side {
             Expr::Nested(inner) => self.solve(inner, test, other, optional, facts),
             Expr::BinaryOp {
@@ -356,7 +398,7 @@ impl Finder<'_> {
                 left,
                 op: BinaryOperator::Multiply,
                 right,
-            } if test == Test::Equal => {
+            } if test == ConstraintOperator::Equal => {
                 self.solve(
                     left,
                     test,
@@ -376,7 +418,7 @@ impl Finder<'_> {
                 left,
                 op: BinaryOperator::Divide,
                 right,
-            } if test == Test::Equal => {
+            } if test == ConstraintOperator::Equal => {
                 self.solve(
                     left,
                     test,
@@ -432,7 +474,13 @@ impl Finder<'_> {
             .position(|field| field.name == name.value)
     }
 
-    fn fact(&self, side: &Expr, test: Test, operands: Vec<String>, optional: bool) -> Option<Fact> {
+    fn fact(
+        &self,
+        side: &Expr,
+        test: ConstraintOperator,
+        operands: Vec<String>,
+        optional: bool,
+    ) -> Option<FieldConstraint> {
         let field = self.field(side)?;
         let guarded = |sql: String| {
             if self.guards.is_empty() {
@@ -443,7 +491,7 @@ impl Finder<'_> {
         };
         let operands: Vec<String> = operands.into_iter().map(guarded).collect();
         let needs = fields_in(&operands.join(", "), self.contract);
-        (!needs.contains(&field)).then_some(Fact {
+        (!needs.contains(&field)).then_some(FieldConstraint {
             field,
             test,
             operands,

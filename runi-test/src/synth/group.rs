@@ -1,12 +1,12 @@
 //! Generates fields that rules connect. Comparisons are kept by computing one side; for other rules, the row is drawn again.
 
-use super::column::{Cell, Column, Source};
-use super::facts::{Fact, Test, comparisons, fields_in};
+use super::column::{CellRequest, ColumnGenerator, ValueSource};
+use super::facts::{ConstraintOperator, FieldConstraint, comparisons, fields_in};
 use super::forms::{keeps_apart, parse};
-use super::judge::{Drawn, Judge, evaluate, replace, until_valid};
+use super::judge::{DrawnRows, RowValidator, evaluate, replace, until_valid};
 use super::random::{below, derive};
 use super::scale::{from_integers, to_integers};
-use super::{Failure, Result};
+use super::{GenerationFailure, Result};
 use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::DataType;
 use runi_engine::sql::{CompiledExpr, RunClock};
@@ -18,29 +18,29 @@ const EDGE_DRAWS: u64 = 32;
 /// An equation can be solved for each of its fields, but often only one of them gets a valid value. After a few draws, they take turns.
 const PLANS: usize = 4;
 
-pub(super) struct Group {
+pub(super) struct FieldGroup {
     /// The positions in the contract, in ascending order.
     pub fields: Vec<usize>,
-    columns: Vec<Arc<Column>>,
+    columns: Vec<Arc<ColumnGenerator>>,
     /// `None` for a field that is alone.
-    judge: Option<Judge>,
+    judge: Option<RowValidator>,
     /// The fields of the group and their rules.
     part: Contract,
     /// The ways to compute fields. In each, a field comes after those that it needs.
-    plans: [OnceLock<Vec<Computed>>; PLANS],
+    plans: [OnceLock<Vec<ConstrainedColumn>>; PLANS],
 }
 
 /// A column of the group, and the comparisons that it is made to keep.
-struct Computed {
+struct ConstrainedColumn {
     column: usize,
-    facts: Vec<(Fact, CompiledExpr)>,
+    facts: Vec<(FieldConstraint, CompiledExpr)>,
 }
 
-impl Group {
+impl FieldGroup {
     /// Divides the fields of a contract.
     pub(super) fn all(
         contract: &Contract,
-        columns: &[Arc<Column>],
+        columns: &[Arc<ColumnGenerator>],
         clock: RunClock,
     ) -> Result<Vec<Self>> {
         let of_rules: Vec<Vec<usize>> = contract
@@ -78,7 +78,7 @@ impl Group {
                     .iter()
                     .map(|at| contract.fields[*at].clone())
                     .collect();
-                group.judge = Some(Judge::new(
+                group.judge = Some(RowValidator::new(
                     group.part.fields.clone(),
                     group.part.rules.clone(),
                     clock,
@@ -89,7 +89,7 @@ impl Group {
         sets.into_iter().map(group).collect()
     }
 
-    fn plan(&self, judge: &Judge, number: usize) -> &[Computed] {
+    fn plan(&self, judge: &RowValidator, number: usize) -> &[ConstrainedColumn] {
         self.plans[number].get_or_init(|| computed(&self.part, &self.columns, judge, number))
     }
 
@@ -103,7 +103,7 @@ impl Group {
 
     pub(super) fn values(&self, rows: &[u64]) -> Result<Vec<ArrayRef>> {
         let Some(judge) = &self.judge else {
-            let cells: Vec<Cell> = rows.iter().copied().map(Cell::first).collect();
+            let cells: Vec<CellRequest> = rows.iter().copied().map(CellRequest::first).collect();
             return self
                 .columns
                 .iter()
@@ -111,7 +111,7 @@ impl Group {
                 .collect();
         };
         until_valid(rows, |rows, attempt| self.draw(judge, rows, attempt))?.map_err(|row| {
-            Failure::Stuck {
+            GenerationFailure::Stuck {
                 contract: self
                     .columns
                     .first()
@@ -129,7 +129,7 @@ impl Group {
 
     /// Two attempts share a draw. The second one also keeps comparisons that are optional, so that a rule such as
     /// `kind <> 'refund' or amount < 0` does not make refunds rare.
-    fn draw(&self, judge: &Judge, rows: &[u64], attempt: u64) -> Result<Drawn> {
+    fn draw(&self, judge: &RowValidator, rows: &[u64], attempt: u64) -> Result<DrawnRows> {
         let draw = attempt / 2;
         // First, all fields have their boundary values together. Then each has them alone, in case that they do not go together.
         let edges = self
@@ -139,14 +139,14 @@ impl Group {
             .max()
             .unwrap_or(0)
             .max(1);
-        let column = |(column, turn): (&Arc<Column>, u64)| {
+        let column = |(column, turn): (&Arc<ColumnGenerator>, u64)| {
             let cell = |row: &u64| {
                 let has_edge =
                     *row < edges && draw == 0 || row / edges == turn && draw < EDGE_DRAWS;
                 if column.is_pinned {
-                    Cell::first(*row)
+                    CellRequest::first(*row)
                 } else {
-                    Cell {
+                    CellRequest {
                         row: *row,
                         attempt: draw,
                         edge: has_edge.then_some(row % edges),
@@ -187,9 +187,15 @@ impl Group {
                 };
                 columns[computed.column] = Arc::clone(&values);
                 let operands = evaluate(expr, &judge.batch(&columns)?, &column.ty)?;
-                if matches!(fact.test, Test::Equal | Test::Mend) {
+                if matches!(
+                    fact.test,
+                    ConstraintOperator::Equal | ConstraintOperator::Mend
+                ) {
                     let yields = |at: usize| {
-                        fact.optional && fact.test == Test::Equal && is_set[at] && number > side(at)
+                        fact.optional
+                            && fact.test == ConstraintOperator::Equal
+                            && is_set[at]
+                            && number > side(at)
                     };
                     let takes: Vec<bool> = (0..rows.len())
                         .map(|at| {
@@ -235,30 +241,30 @@ impl Group {
 /// Chooses the field of each comparison that is computed. It does not need itself. Each `plan` prefers other fields.
 fn computed(
     contract: &Contract,
-    columns: &[Arc<Column>],
-    judge: &Judge,
+    columns: &[Arc<ColumnGenerator>],
+    judge: &RowValidator,
     plan: usize,
-) -> Vec<Computed> {
-    let mut all: Vec<Vec<Fact>> = contract
+) -> Vec<ConstrainedColumn> {
+    let mut all: Vec<Vec<FieldConstraint>> = contract
         .rules
         .iter()
         .flat_map(|rule| comparisons(&rule.sql, contract))
         .collect();
     // Keys are only unique if all plans compute them in the same way, so they choose first. Then comes an equation, which is the least
     // likely to hold by chance.
-    let has_key = |sides: &[Fact]| sides.iter().any(|fact| is_key_of_key(fact, columns));
+    let has_key = |sides: &[FieldConstraint]| sides.iter().any(|fact| is_key_of_key(fact, columns));
     all.sort_by_key(|sides| {
         sides.first().map(|fact| {
             (
                 !has_key(sides),
                 fact.optional,
-                fact.test != Test::Equal,
-                fact.test == Test::Mend,
+                fact.test != ConstraintOperator::Equal,
+                fact.test == ConstraintOperator::Mend,
             )
         })
     });
-    let mut waiting: Vec<Computed> = (0..columns.len())
-        .map(|column| Computed {
+    let mut waiting: Vec<ConstrainedColumn> = (0..columns.len())
+        .map(|column| ConstrainedColumn {
             column,
             facts: Vec::new(),
         })
@@ -274,13 +280,14 @@ fn computed(
             let column = &columns[fact.field];
             let is_free = !column.is_pinned
                 && (column.distinct.is_none() || is_key_of_key(&fact, columns))
-                && matches!(column.source, Source::Own(_));
+                && matches!(column.source, ValueSource::Own(_));
             let fits = match fact.test {
-                Test::Equal | Test::Mend => true,
-                Test::Matches | Test::Items => false,
-                Test::Less | Test::AtMost | Test::AtLeast | Test::More => {
-                    column.numbers().is_some()
-                }
+                ConstraintOperator::Equal | ConstraintOperator::Mend => true,
+                ConstraintOperator::Matches | ConstraintOperator::Items => false,
+                ConstraintOperator::Less
+                | ConstraintOperator::AtMost
+                | ConstraintOperator::AtLeast
+                | ConstraintOperator::More => column.numbers().is_some(),
             };
             // The values of a column are already among those of a list that it must be in.
             let is_kept = !fact.optional && fact.operands.len() > 1;
@@ -296,7 +303,7 @@ fn computed(
         }
     }
     waiting.retain(|computed| !computed.facts.is_empty());
-    let is_ready = |one: &Computed, waiting: &[Computed]| {
+    let is_ready = |one: &ConstrainedColumn, waiting: &[ConstrainedColumn]| {
         !waiting.iter().any(|other| {
             one.facts
                 .iter()
@@ -314,7 +321,7 @@ fn computed(
 }
 
 /// Whether an equation makes a key follow another one, which has a value in each row. The first is then unique because the second is.
-fn is_key_of_key(fact: &Fact, columns: &[Arc<Column>]) -> bool {
+fn is_key_of_key(fact: &FieldConstraint, columns: &[Arc<ColumnGenerator>]) -> bool {
     let ([source], [sql]) = (&fact.needs[..], &fact.operands[..]) else {
         return false;
     };
@@ -322,7 +329,7 @@ fn is_key_of_key(fact: &Fact, columns: &[Arc<Column>]) -> bool {
         columns[at].is_unique
             && (columns[at].ty.is_integer() || columns[at].ty == DataType::Utf8View)
     };
-    let is_equation = fact.test == Test::Equal && !fact.optional;
+    let is_equation = fact.test == ConstraintOperator::Equal && !fact.optional;
     is_equation
         && is_key(fact.field)
         && is_key(*source)
@@ -331,7 +338,7 @@ fn is_key_of_key(fact: &Fact, columns: &[Arc<Column>]) -> bool {
 }
 
 /// `computed` has an entry for each column.
-fn needs_itself(fact: &Fact, computed: &[Computed]) -> bool {
+fn needs_itself(fact: &FieldConstraint, computed: &[ConstrainedColumn]) -> bool {
     let (mut open, mut seen) = (fact.needs.clone(), vec![false; computed.len()]);
     while let Some(at) = open.pop() {
         if !std::mem::replace(&mut seen[at], true) {

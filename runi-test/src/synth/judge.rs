@@ -14,13 +14,13 @@ use runi_model::sql::Bindings;
 const MAX_ATTEMPTS: u64 = 4096;
 
 /// The rules of some fields that need only one row.
-pub(super) struct Judge {
+pub(super) struct RowValidator {
     schema: SchemaRef,
     rules: ContractRules,
     clock: RunClock,
 }
 
-impl Judge {
+impl RowValidator {
     pub(super) fn new(fields: Vec<Field>, rules: Vec<Rule>, clock: RunClock) -> Result<Self> {
         let (schema, rules) = compile_rules(
             &Contract {
@@ -99,13 +99,13 @@ pub(super) fn evaluate(
 }
 
 /// Columns, and for each row whether it is valid.
-pub(super) type Drawn = (Vec<ArrayRef>, Vec<bool>);
+pub(super) type DrawnRows = (Vec<ArrayRef>, Vec<bool>);
 
 /// Calls `draw` with the items that have no valid row yet, and the number of the attempt. Returns a valid row for each item, or the first
 /// item for which there is none.
 pub(super) fn until_valid<T: Copy>(
     items: &[T],
-    draw: impl Fn(&[T], u64) -> Result<Drawn>,
+    draw: impl Fn(&[T], u64) -> Result<DrawnRows>,
 ) -> Result<std::result::Result<Vec<ArrayRef>, T>> {
     let first = draw(items, 0)?;
     if !first.1.contains(&false) {

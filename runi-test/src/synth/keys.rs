@@ -1,7 +1,7 @@
 //! Makes keys unique without remembering any: the number of the row decides the values of the key.
 
-use super::column::{Cell, Column, Source};
-use super::domain::Pick;
+use super::column::{CellRequest, ColumnGenerator, ValueSource};
+use super::domain::ValuePick;
 use super::random::{below, derive};
 use super::{Result, problems};
 use rayon::prelude::*;
@@ -20,7 +20,7 @@ const VARIETY: u64 = 32;
 const PATIENCE: u64 = 8;
 
 /// Gives the rows different values of a field, or the field's share of different combinations.
-pub(super) struct Distinct {
+pub(super) struct DistinctValues {
     /// How many valid values are used.
     pub values: u64,
     /// For each invalid value among them, the number of valid ones before it.
@@ -34,9 +34,9 @@ pub(super) struct Distinct {
     shared: Option<u64>,
 }
 
-impl Distinct {
+impl DistinctValues {
     /// Finds up to `wanted` valid values. The first ones do not depend on how many are wanted.
-    pub(super) fn new(column: &Column, wanted: u64) -> Result<Self> {
+    pub(super) fn new(column: &ColumnGenerator, wanted: u64) -> Result<Self> {
         let (count, mut gaps) = (column.count(), Vec::new());
         let mut values = if column.is_exact {
             wanted.min(count)
@@ -56,7 +56,7 @@ impl Distinct {
                 column.accepts(
                     &column.pick(
                         &(*start..end.min(start + CHUNK))
-                            .map(Pick::Nth)
+                            .map(ValuePick::Nth)
                             .collect::<Vec<_>>(),
                     )?,
                 )
@@ -82,7 +82,7 @@ impl Distinct {
         if values == 0 {
             return Err(column.stuck(0));
         }
-        let is_own = matches!(column.source, Source::Own(_));
+        let is_own = matches!(column.source, ValueSource::Own(_));
         let spare_sets = if is_own {
             (count - values - gaps.len() as u64) / values
         } else {
@@ -103,8 +103,8 @@ impl Distinct {
         self.values + self.gaps.len() as u64
     }
 
-    /// The number for [`Pick::Nth`].
-    pub(super) fn number(&self, cell: Cell) -> u64 {
+    /// The number for [`ValuePick::Nth`].
+    pub(super) fn number(&self, cell: CellRequest) -> u64 {
         let mut digit = cell.row / self.stride % self.base;
         if let Some(shared) = self.shared {
             let first = cell.row / shared;
@@ -125,13 +125,13 @@ impl Distinct {
 pub(super) fn assign(
     entry: &ContractEntry,
     contract: &Contract,
-    columns: &mut [Column],
+    columns: &mut [ColumnGenerator],
     rows: u64,
     is_tied: &[bool],
 ) -> Result<()> {
     let mut keys: Vec<&[String]> = contract.unique_columns().collect();
     keys.sort_by_key(|key| key.len());
-    let is_enough = |column: &Column| {
+    let is_enough = |column: &ColumnGenerator| {
         column
             .distinct
             .as_ref()
@@ -160,7 +160,7 @@ pub(super) fn assign(
         fields.sort_by_key(|at| {
             (
                 is_tied[*at],
-                matches!(columns[*at].source, Source::Own(_)),
+                matches!(columns[*at].source, ValueSource::Own(_)),
                 std::cmp::Reverse(columns[*at].count()),
             )
         });
@@ -186,27 +186,27 @@ pub(super) fn assign(
 
 /// Divides the numbers of the rows into digits, one for each of the first `fields`. Also returns how many rows they tell apart.
 fn digits(
-    columns: &[Column],
+    columns: &[ColumnGenerator],
     fields: &[usize],
     rows: u64,
     share: bool,
-) -> Result<(Vec<Distinct>, u64)> {
+) -> Result<(Vec<DistinctValues>, u64)> {
     let Some((first, others)) = fields.split_first() else {
         return Ok((Vec::new(), 0));
     };
     let wanted = match &columns[*first].source {
         _ if !share || others.is_empty() => rows,
-        Source::Reference { rows: targets, .. } => rows.div_ceil(SHARED).min(*targets),
-        Source::Own(_) => rows.div_ceil(SHARED),
+        ValueSource::Reference { rows: targets, .. } => rows.div_ceil(SHARED).min(*targets),
+        ValueSource::Own(_) => rows.div_ceil(SHARED),
     };
-    let first = Distinct::new(&columns[*first], wanted)?;
+    let first = DistinctValues::new(&columns[*first], wanted)?;
     let (mut digits, mut shared) = (Vec::new(), 1_u64);
     for other in others {
         let needed = rows.div_ceil(first.values.saturating_mul(shared));
         if needed > 1 {
-            let digit = Distinct::new(&columns[*other], needed.max(VARIETY))?;
+            let digit = DistinctValues::new(&columns[*other], needed.max(VARIETY))?;
             let base = digit.values.min(needed);
-            digits.push(Distinct {
+            digits.push(DistinctValues {
                 stride: shared,
                 base,
                 ..digit
@@ -215,12 +215,12 @@ fn digits(
         }
     }
     let combinations = first.values.saturating_mul(shared);
-    let others = digits.into_iter().map(|digit| Distinct {
+    let others = digits.into_iter().map(|digit| DistinctValues {
         shared: Some(shared),
         ..digit
     });
     Ok((
-        std::iter::once(Distinct {
+        std::iter::once(DistinctValues {
             stride: shared,
             ..first
         })

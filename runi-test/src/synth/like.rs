@@ -3,8 +3,8 @@
 //! Each cell follows one row of a sample. A field follows a row that resembles that of an earlier field, the one that tells the most about
 //! it. So correlations stay, but the rows of the sample are not copied.
 
-use super::column::Cell;
-use super::numbers::Span;
+use super::column::CellRequest;
+use super::numbers::NumberRange;
 use super::random::{below, derive, index, of_text};
 use super::scale::{float, position, scale, to_integers};
 use super::{Result, SynthError};
@@ -31,11 +31,11 @@ const NEIGHBOURS: usize = 64;
 
 /// What a cell learns from its row of the sample.
 #[derive(Clone, Copy)]
-pub(super) enum Hint {
+pub(super) enum SampleHint {
     Null,
     /// The value in this row of the sample.
     Copy(usize),
-    Between(Span),
+    Between(NumberRange),
     /// A generated value, which is the same for the same number.
     Same(u64),
     Fresh,
@@ -56,7 +56,7 @@ struct FieldProfile {
     ty: DataType,
     sample: ArrayRef,
     /// For each row of the sample.
-    hints: Vec<Hint>,
+    hints: Vec<SampleHint>,
     class_of: Vec<usize>,
     /// The rows of each class.
     classes: Vec<Vec<usize>>,
@@ -112,7 +112,7 @@ impl Profile {
         };
         let is_avoided = |field: &Field| is_secret(field) && !is_ignored(field);
         let mut real = vec![HashSet::new(); contract.fields.len()];
-        let mut sample = Sample {
+        let mut sample = RowReservoir {
             batches: Vec::new(),
             one_in: 1,
             seen: 0,
@@ -177,8 +177,8 @@ impl Profile {
         Ok(Self(Arc::new(fields)))
     }
 
-    pub(super) fn field(&self, name: &str, seed: u64) -> Option<Learned> {
-        Some(Learned {
+    pub(super) fn field(&self, name: &str, seed: u64) -> Option<LearnedField> {
+        Some(LearnedField {
             at: self.0.iter().position(|field| field.name == name)?,
             fields: Arc::clone(&self.0),
             seed,
@@ -254,7 +254,7 @@ fn add_texts(ty: &DataType, value: &Value, hashes: &mut Vec<u64>) {
 }
 
 /// The values near one that many rows have: within a hundredth of a number, and at least a few steps.
-fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> Span {
+fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> NumberRange {
     let Some(scale) = scale(ty) else {
         let (ty, value) = (sample.data_type(), float(key, sample.data_type()));
         let width = if key == 0 { 1.0 } else { value.abs() / 100.0 };
@@ -276,13 +276,13 @@ fn around(key: i128, ty: &DataType, sample: &ArrayRef) -> Span {
 }
 
 /// Rows from all parts of a file. Each time that there are too many, half of them go.
-struct Sample {
+struct RowReservoir {
     batches: Vec<RecordBatch>,
     one_in: u64,
     seen: u64,
 }
 
-impl Sample {
+impl RowReservoir {
     fn add(&mut self, batch: &RecordBatch) -> std::result::Result<(), arrow::error::ArrowError> {
         let mut thinned = |batch: &RecordBatch, one_in: u64| {
             let first = self.seen;
@@ -333,7 +333,7 @@ impl FieldProfile {
         sorted.sort_by_key(|row| keys[*row]);
         let present: Vec<i128> = sorted.iter().filter_map(|row| keys[*row]).collect();
         let (mut hints, mut class_of, mut classes) = (
-            vec![Hint::Null; keys.len()],
+            vec![SampleHint::Null; keys.len()],
             vec![0; keys.len()],
             Vec::<Vec<usize>>::new(),
         );
@@ -349,17 +349,20 @@ impl FieldProfile {
                 let Some(key) = keys[*row] else { continue };
                 hints[*row] = match &field.ty {
                     ty if ty.is_ordered() && is_secret && equal.len() >= FREQUENT => {
-                        Hint::Between(around(key, ty, sample))
+                        SampleHint::Between(around(key, ty, sample))
                     }
                     ty if ty.is_ordered() && is_secret => {
                         let last = (before + equal.len() + FREQUENT).min(present.len()) - 1;
-                        Hint::Between((present[before.saturating_sub(FREQUENT)], present[last]))
+                        SampleHint::Between((
+                            present[before.saturating_sub(FREQUENT)],
+                            present[last],
+                        ))
                     }
-                    DataType::Boolean | DataType::Enum(_) => Hint::Copy(*row),
-                    ty if ty.is_ordered() => Hint::Copy(*row),
-                    _ if equal.len() < FREQUENT => Hint::Fresh,
-                    _ if is_secret => Hint::Same(key as u64),
-                    _ => Hint::Copy(*row),
+                    DataType::Boolean | DataType::Enum(_) => SampleHint::Copy(*row),
+                    ty if ty.is_ordered() => SampleHint::Copy(*row),
+                    _ if equal.len() < FREQUENT => SampleHint::Fresh,
+                    _ if is_secret => SampleHint::Same(key as u64),
+                    _ => SampleHint::Copy(*row),
                 };
             }
             before += equal.iter().filter(|row| keys[**row].is_some()).count();
@@ -402,13 +405,13 @@ impl FieldProfile {
 }
 
 /// One field of a profile.
-pub(super) struct Learned {
+pub(super) struct LearnedField {
     fields: Arc<Vec<FieldProfile>>,
     at: usize,
     seed: u64,
 }
 
-impl Learned {
+impl LearnedField {
     pub(super) fn sample(&self) -> &ArrayRef {
         &self.fields[self.at].sample
     }
@@ -418,7 +421,7 @@ impl Learned {
     }
 
     /// `attempt` counts the values that the rules of the field have rejected.
-    pub(super) fn hint(&self, cell: Cell, attempt: u64) -> Hint {
+    pub(super) fn hint(&self, cell: CellRequest, attempt: u64) -> SampleHint {
         let hash = derive(
             derive(derive(self.seed, cell.row), cell.attempt),
             attempt / 8,

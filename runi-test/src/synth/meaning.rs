@@ -3,7 +3,7 @@
 use runi_model::contract::Field;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Meaning {
+pub(super) enum SemanticType {
     FirstName,
     LastName,
     Person,
@@ -22,60 +22,63 @@ pub(super) enum Meaning {
 }
 
 /// The first entry that has a word of the name wins. Two words in a row count as one, too.
-const TEXTS: &[(&str, Meaning)] = &[
-    ("email mail", Meaning::Format("email")),
-    ("uuid guid", Meaning::Format("uuid")),
-    ("url uri website link", Meaning::Format("uri")),
-    ("ip", Meaning::Format("ipv4")),
-    ("host hostname domain", Meaning::Format("hostname")),
-    ("iban", Meaning::Format("iban")),
-    ("bic swift", Meaning::Format("bic")),
-    ("isin", Meaning::Format("isin")),
-    ("cardnumber creditcard", Meaning::Format("luhn")),
-    ("currency ccy", Meaning::Format("iso4217")),
-    ("country nationality", Meaning::Format("iso3166")),
-    ("zip zipcode postcode postal", Meaning::Postcode),
-    ("phone telephone mobile fax", Meaning::Phone),
-    ("id key code sku ref number no symbol", Meaning::Code),
-    ("firstname givenname forename", Meaning::FirstName),
-    ("lastname familyname surname", Meaning::LastName),
-    ("city town", Meaning::City),
-    ("street address", Meaning::Street),
+const TEXTS: &[(&str, SemanticType)] = &[
+    ("email mail", SemanticType::Format("email")),
+    ("uuid guid", SemanticType::Format("uuid")),
+    ("url uri website link", SemanticType::Format("uri")),
+    ("ip", SemanticType::Format("ipv4")),
+    ("host hostname domain", SemanticType::Format("hostname")),
+    ("iban", SemanticType::Format("iban")),
+    ("bic swift", SemanticType::Format("bic")),
+    ("isin", SemanticType::Format("isin")),
+    ("cardnumber creditcard", SemanticType::Format("luhn")),
+    ("currency ccy", SemanticType::Format("iso4217")),
+    ("country nationality", SemanticType::Format("iso3166")),
+    ("zip zipcode postcode postal", SemanticType::Postcode),
+    ("phone telephone mobile fax", SemanticType::Phone),
+    ("id key code sku ref number no symbol", SemanticType::Code),
+    ("firstname givenname forename", SemanticType::FirstName),
+    ("lastname familyname surname", SemanticType::LastName),
+    ("city town", SemanticType::City),
+    ("street address", SemanticType::Street),
     (
         "company employer supplier vendor merchant organization organisation",
-        Meaning::Company,
+        SemanticType::Company,
     ),
     (
         "description comment note notes text message title product item file",
-        Meaning::Sentence,
+        SemanticType::Sentence,
     ),
     (
         "name customer person author employee owner",
-        Meaning::Person,
+        SemanticType::Person,
     ),
 ];
 
-const NUMBERS: &[(&str, Meaning)] = &[
-    ("birth birthday birthdate born dob", Meaning::Birth),
-    ("id key", Meaning::Between(1.0, 1000.0)),
-    ("age", Meaning::Between(18.0, 90.0)),
+const NUMBERS: &[(&str, SemanticType)] = &[
+    ("birth birthday birthdate born dob", SemanticType::Birth),
+    ("id key", SemanticType::Between(1.0, 1000.0)),
+    ("age", SemanticType::Between(18.0, 90.0)),
     (
         "salary wage income pay",
-        Meaning::Between(20_000.0, 150_000.0),
+        SemanticType::Between(20_000.0, 150_000.0),
     ),
-    ("year", Meaning::Between(2020.0, 2025.0)),
-    ("month", Meaning::Between(1.0, 12.0)),
-    ("day", Meaning::Between(1.0, 28.0)),
-    ("hour", Meaning::Between(0.0, 23.0)),
-    ("minute second", Meaning::Between(0.0, 59.0)),
-    ("lat latitude", Meaning::Between(-90.0, 90.0)),
-    ("lon lng longitude", Meaning::Between(-180.0, 180.0)),
-    ("quantity qty count", Meaning::Between(1.0, 20.0)),
-    ("percent percentage pct score", Meaning::Between(0.0, 100.0)),
-    ("ratio probability", Meaning::Between(0.0, 1.0)),
+    ("year", SemanticType::Between(2020.0, 2025.0)),
+    ("month", SemanticType::Between(1.0, 12.0)),
+    ("day", SemanticType::Between(1.0, 28.0)),
+    ("hour", SemanticType::Between(0.0, 23.0)),
+    ("minute second", SemanticType::Between(0.0, 59.0)),
+    ("lat latitude", SemanticType::Between(-90.0, 90.0)),
+    ("lon lng longitude", SemanticType::Between(-180.0, 180.0)),
+    ("quantity qty count", SemanticType::Between(1.0, 20.0)),
+    (
+        "percent percentage pct score",
+        SemanticType::Between(0.0, 100.0),
+    ),
+    ("ratio probability", SemanticType::Between(0.0, 1.0)),
 ];
 
-pub(super) fn of(field: &Field) -> Option<Meaning> {
+pub(super) fn of(field: &Field) -> Option<SemanticType> {
     let table = if field.ty.is_ordered() {
         NUMBERS
     } else {
@@ -97,12 +100,13 @@ pub(super) fn of(field: &Field) -> Option<Meaning> {
         field.sensitivity.pii.as_deref().and_then(find),
         find(&field.name),
     ) {
-        (Some(Meaning::Person), Some(part @ (Meaning::FirstName | Meaning::LastName))) => {
-            Some(part)
-        }
         (
-            Some(Meaning::Street),
-            Some(part @ (Meaning::City | Meaning::Postcode | Meaning::Format(_))),
+            Some(SemanticType::Person),
+            Some(part @ (SemanticType::FirstName | SemanticType::LastName)),
+        ) => Some(part),
+        (
+            Some(SemanticType::Street),
+            Some(part @ (SemanticType::City | SemanticType::Postcode | SemanticType::Format(_))),
         ) => Some(part),
         (category, name) => category.or(name),
     }

@@ -34,17 +34,17 @@ mod violations;
 
 pub use like::Profile;
 pub use locale::{LOCALES, Locale};
-pub use violations::{Violation, Violations};
+pub use violations::{SyntheticViolation, Violations};
 
 use crate::rules::explicit;
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use chrono::{DateTime, Utc};
-use column::{Column, Source};
-use group::Group;
-use plan::Planner;
-use problems::RuleName;
+use column::{ColumnGenerator, ValueSource};
+use group::FieldGroup;
+use plan::SynthPlanner;
+use problems::RuleRef;
 use rayon::prelude::*;
 use runi_engine::error::EngineError;
 use runi_engine::source::contract_schema;
@@ -101,7 +101,7 @@ pub enum SynthError {
     Engine(#[from] EngineError),
 }
 
-enum Failure {
+enum GenerationFailure {
     /// No values were found for these fields in this row. It takes time to find out why, so that is left to the caller.
     Stuck {
         contract: String,
@@ -112,7 +112,7 @@ enum Failure {
     Engine(Box<EngineError>),
 }
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, GenerationFailure>;
 
 fn engine_error(error: impl std::fmt::Display) -> EngineError {
     EngineError::Engine {
@@ -121,12 +121,12 @@ fn engine_error(error: impl std::fmt::Display) -> EngineError {
     }
 }
 
-impl Failure {
+impl GenerationFailure {
     fn internal(message: String) -> Self {
         engine_error(message).into()
     }
 
-    fn explained(self, planner: &Planner<'_>) -> SynthError {
+    fn explained(self, planner: &SynthPlanner<'_>) -> SynthError {
         match self {
             Self::Stuck {
                 contract,
@@ -142,13 +142,13 @@ impl Failure {
     }
 }
 
-impl From<EngineError> for Failure {
+impl From<EngineError> for GenerationFailure {
     fn from(error: EngineError) -> Self {
         Self::Engine(Box::new(error))
     }
 }
 
-impl From<ArrowError> for Failure {
+impl From<ArrowError> for GenerationFailure {
     fn from(error: ArrowError) -> Self {
         engine_error(error).into()
     }
@@ -156,11 +156,11 @@ impl From<ArrowError> for Failure {
 
 /// The rows of one contract.
 pub struct Generator<'a> {
-    planner: Planner<'a>,
+    planner: SynthPlanner<'a>,
     contract: Contract,
     schema: SchemaRef,
-    columns: Vec<Arc<Column>>,
-    groups: Vec<Group>,
+    columns: Vec<Arc<ColumnGenerator>>,
+    groups: Vec<FieldGroup>,
     batch_rows: u64,
 }
 
@@ -174,18 +174,18 @@ impl<'a> Generator<'a> {
         contracts: &'a [ContractEntry],
         options: &'a Options,
     ) -> std::result::Result<Self, SynthError> {
-        let planner = Planner { contracts, options };
+        let planner = SynthPlanner { contracts, options };
         let plan = || -> Result<Self> {
             let contract = explicit(&planner.entry(name)?.binding.contract);
             let (schema, columns) = (contract_schema(&contract), planner.columns(&contract)?);
-            let groups = Group::all(&contract, &columns, planner.clock())?;
+            let groups = FieldGroup::all(&contract, &columns, planner.clock())?;
             // One row shows a contradiction much sooner than many.
             assemble(&groups, &schema, &[0])?;
             let rows: Vec<u64> = (0..options.rows.clamp(1, TRIAL_ROWS)).collect();
             let bytes = assemble(&groups, &schema, &rows)?.get_array_memory_size() as u64;
             let batch_rows = (BATCH_BYTES * TRIAL_ROWS / bytes.max(1)).clamp(16, BATCH_ROWS);
             Ok(Self {
-                planner: Planner { contracts, options },
+                planner: SynthPlanner { contracts, options },
                 contract,
                 schema,
                 columns,
@@ -207,7 +207,7 @@ impl<'a> Generator<'a> {
     pub fn targets(&self) -> BTreeMap<&str, u64> {
         let mut targets = BTreeMap::new();
         for (at, column) in self.columns.iter().enumerate() {
-            if let Source::Reference { target, rows, .. } = &column.source
+            if let ValueSource::Reference { target, rows, .. } = &column.source
                 && target.contract != self.contract.name
             {
                 let needed = targets.entry(target.contract.as_str()).or_default();
@@ -224,7 +224,7 @@ impl<'a> Generator<'a> {
                 *needed = column
                     .distinct
                     .as_ref()
-                    .map_or(rows, keys::Distinct::end)
+                    .map_or(rows, keys::DistinctValues::end)
                     .max(*needed);
             }
         }
@@ -233,8 +233,8 @@ impl<'a> Generator<'a> {
 
     /// Whether a rule can reject a value that a field takes from its target.
     fn has_rules(&self, at: usize) -> bool {
-        let limits = |rule: &RuleName| matches!(rule, RuleName::OfField(kind, name) if *name == self.columns[at].name && !["required", "references"].contains(kind));
-        RuleName::all(&self.contract).iter().any(limits)
+        let limits = |rule: &RuleRef| matches!(rule, RuleRef::OfField(kind, name) if *name == self.columns[at].name && !["required", "references"].contains(kind));
+        RuleRef::all(&self.contract).iter().any(limits)
             || self
                 .contract
                 .rules
@@ -309,7 +309,7 @@ impl<'a> Generator<'a> {
     }
 }
 
-fn assemble(groups: &[Group], schema: &SchemaRef, rows: &[u64]) -> Result<RecordBatch> {
+fn assemble(groups: &[FieldGroup], schema: &SchemaRef, rows: &[u64]) -> Result<RecordBatch> {
     let mut columns: Vec<(usize, ArrayRef)> = Vec::new();
     for group in groups {
         columns.extend(group.fields.iter().copied().zip(group.values(rows)?));

@@ -1,6 +1,6 @@
 //! Generates numbers, dates, times and timestamps, as the integers of [`super::scale`].
 
-use super::meaning::{self, Meaning};
+use super::meaning::{self, SemanticType};
 use super::random::{below, derive, fraction, shuffle, starting_with};
 use super::scale::{float, position, scale};
 use arrow::datatypes::DataType as ArrowType;
@@ -11,34 +11,34 @@ use runi_model::contract::Field;
 use runi_model::types::DataType;
 
 /// The first and the last value.
-pub(super) type Span = (i128, i128);
+pub(super) type NumberRange = (i128, i128);
 
 /// The years 2020 to 2025 and 1940 to 2005, in days since 1970.
-const RECENT: Span = (18_262, 20_453);
-const BIRTHS: Span = (-10_958, 13_148);
+const RECENT: NumberRange = (18_262, 20_453);
+const BIRTHS: NumberRange = (-10_958, 13_148);
 
 #[derive(Debug, Clone)]
-pub(super) struct Numbers {
+pub(super) struct NumberDomain {
     ty: ArrowType,
     /// What the type allows, what `@range` allows of that, and what other rules allow of that.
-    pub(super) of_type: Span,
-    pub(super) of_range: Span,
-    allowed: Span,
+    pub(super) of_type: NumberRange,
+    pub(super) of_range: NumberRange,
+    allowed: NumberRange,
     /// Where most values are.
-    usual: Span,
+    usual: NumberRange,
     /// Usual values are multiples of this, such as whole seconds.
     step: i128,
     /// The bounds that rules have set.
     marks: Vec<i128>,
 }
 
-fn both(one: Span, other: Span) -> Span {
+fn both(one: NumberRange, other: NumberRange) -> NumberRange {
     (one.0.max(other.0), one.1.min(other.1))
 }
 
-impl Numbers {
+impl NumberDomain {
     /// The values of a field within `limits`. `None` if there are none.
-    pub(super) fn new(field: &Field, limits: Span) -> Result<Option<Self>, EngineError> {
+    pub(super) fn new(field: &Field, limits: NumberRange) -> Result<Option<Self>, EngineError> {
         let (ty, scale, meaning) = (to_arrow(&field.ty), scale(&field.ty), meaning::of(field));
         let largest = position(f64::INFINITY, &ty) - 1;
         let of_type = scale
@@ -60,12 +60,12 @@ impl Numbers {
             return Ok(None);
         }
         let one = scale.as_ref().map_or(1, |scale| scale.step);
-        let days = if meaning == Some(Meaning::Birth) {
+        let days = if meaning == Some(SemanticType::Birth) {
             BIRTHS
         } else {
             RECENT
         };
-        let (from, to) = if let Some(Meaning::Between(from, to)) = meaning {
+        let (from, to) = if let Some(SemanticType::Between(from, to)) = meaning {
             (from, to)
         } else {
             (1.0, 1000.0)
@@ -123,7 +123,7 @@ impl Numbers {
     }
 
     /// A random value of a span that is not empty. It has few digits if the span allows it.
-    pub(super) fn between(&self, (lo, hi): Span, hash: u64) -> i128 {
+    pub(super) fn between(&self, (lo, hi): NumberRange, hash: u64) -> i128 {
         let (exact, round) = if self.ty.is_floating() {
             let (from, to, part) = (float(lo, &self.ty), float(hi, &self.ty), fraction(hash));
             let value = from * (1.0 - part) + to * part;
@@ -179,7 +179,7 @@ impl Numbers {
     }
 
     /// `value` if it is in `span`, or else a value near the end that it has crossed.
-    pub(super) fn within(&self, value: i128, span: Span, hash: u64) -> i128 {
+    pub(super) fn within(&self, value: i128, span: NumberRange, hash: u64) -> i128 {
         let (lo, hi) = both(span, self.of_range);
         if lo > hi || (lo..=hi).contains(&value) {
             return value;
@@ -206,7 +206,7 @@ impl Numbers {
             .min(1 << 62) as u64
     }
 
-    /// Different numbers below [`Numbers::count`] give different values. Integers count up, as identifiers do.
+    /// Different numbers below [`NumberDomain::count`] give different values. Integers count up, as identifiers do.
     pub(super) fn nth(&self, number: u64, seed: u64) -> i128 {
         let (mut from, mut to) = self.usual;
         if self.ty.is_floating() {

@@ -21,31 +21,31 @@ const MAX_WORK: usize = 1 << 20;
 const MAX_SHAPES: usize = 512;
 
 /// The smallest and the largest number of characters.
-pub(crate) type Lengths = (usize, usize);
+pub(crate) type LengthRange = (usize, usize);
 /// Sorted characters.
-type Set = Arc<[char]>;
-type Shape = Vec<Set>;
+type CharSet = Arc<[char]>;
+type CharSequence = Vec<CharSet>;
 
-struct Node {
-    kind: Kind,
-    lengths: Lengths,
+struct PatternNode {
+    kind: PatternNodeKind,
+    lengths: LengthRange,
 }
 
-enum Kind {
-    Char(Set),
-    All(Vec<Node>),
-    Either(Vec<Node>),
-    Repeat(Box<Node>, usize, usize),
+enum PatternNodeKind {
+    Char(CharSet),
+    All(Vec<PatternNode>),
+    Either(Vec<PatternNode>),
+    Repeat(Box<PatternNode>, usize, usize),
 }
 
-impl Node {
+impl PatternNode {
     fn new(hir: &Hir) -> Self {
-        let char = |set: Set| Self {
-            kind: Kind::Char(set),
+        let char = |set: CharSet| Self {
+            kind: PatternNodeKind::Char(set),
             lengths: (1, 1),
         };
         let all = |parts: Vec<Self>| {
-            let add = |sum: Lengths, part: &Self| {
+            let add = |sum: LengthRange, part: &Self| {
                 (
                     sum.0.saturating_add(part.lengths.0),
                     sum.1.saturating_add(part.lengths.1),
@@ -53,7 +53,7 @@ impl Node {
             };
             Self {
                 lengths: parts.iter().fold((0, 0), add),
-                kind: Kind::All(parts),
+                kind: PatternNodeKind::All(parts),
             }
         };
         match hir.kind() {
@@ -71,7 +71,7 @@ impl Node {
                     (part.lengths.0.min(lo), part.lengths.1.max(hi))
                 });
                 Self {
-                    kind: Kind::Either(parts),
+                    kind: PatternNodeKind::Either(parts),
                     lengths,
                 }
             }
@@ -83,7 +83,7 @@ impl Node {
                     part.lengths.1.saturating_mul(most),
                 );
                 Self {
-                    kind: Kind::Repeat(Box::new(part), least, most),
+                    kind: PatternNodeKind::Repeat(Box::new(part), least, most),
                     lengths,
                 }
             }
@@ -93,10 +93,10 @@ impl Node {
     /// Appends a random shape with a length from `lo` to `hi`. `None` if the choices lead to none, or `work` is used up.
     fn expand(
         &self,
-        (lo, hi): Lengths,
+        (lo, hi): LengthRange,
         hash: u64,
         work: &mut usize,
-        out: &mut Shape,
+        out: &mut CharSequence,
     ) -> Option<()> {
         *work = work.checked_sub(1)?;
         let fits = |node: &Self| lo.max(node.lengths.0) <= hi.min(node.lengths.1);
@@ -105,7 +105,7 @@ impl Node {
         }
         let start = out.len();
         // A part gets the lengths that leave enough, and not too much, for the parts after it.
-        let mut part = |node: &Self, at: usize, rest: Lengths| {
+        let mut part = |node: &Self, at: usize, rest: LengthRange| {
             let used = out.len() - start;
             let lengths = (
                 lo.saturating_sub(used).saturating_sub(rest.1),
@@ -114,8 +114,8 @@ impl Node {
             node.expand(lengths, derive(hash, at as u64), work, out)
         };
         match &self.kind {
-            Kind::Char(set) => (!set.is_empty()).then(|| out.push(Arc::clone(set))),
-            Kind::All(parts) => {
+            PatternNodeKind::Char(set) => (!set.is_empty()).then(|| out.push(Arc::clone(set))),
+            PatternNodeKind::All(parts) => {
                 let most = |node: &Self| node.lengths.1.min(MAX_LENGTH);
                 let mut rest = (self.lengths.0, parts.iter().map(most).sum::<usize>());
                 parts.iter().enumerate().try_for_each(|(at, node)| {
@@ -123,11 +123,11 @@ impl Node {
                     part(node, at, rest)
                 })
             }
-            Kind::Either(parts) => {
+            PatternNodeKind::Either(parts) => {
                 let possible: Vec<&Self> = parts.iter().filter(|node| fits(node)).collect();
                 part(possible.get(index(hash, possible.len()))?, 0, (0, 0))
             }
-            Kind::Repeat(node, least, most) => {
+            PatternNodeKind::Repeat(node, least, most) => {
                 let (shortest, longest) = node.lengths;
                 let least = lo.div_ceil(longest.max(1)).max(*least);
                 let most = hi
@@ -145,7 +145,7 @@ impl Node {
 }
 
 /// The characters of a class that are used: the readable ones, if it has any.
-fn characters(class: &Class) -> Set {
+fn characters(class: &Class) -> CharSet {
     let ranges: Vec<(char, char)> = match class {
         Class::Unicode(class) => class
             .iter()
@@ -173,31 +173,35 @@ fn characters(class: &Class) -> Set {
 }
 
 /// The texts that match a pattern and have certain lengths.
-pub(crate) struct Pattern {
+pub(crate) struct PatternGenerator {
     /// The shapes of ordinary texts. There is at least one.
-    shapes: Vec<Shape>,
+    shapes: Vec<CharSequence>,
     /// Shapes without a common text, each with the number of texts up to its end.
-    counted: Vec<(Shape, u64)>,
+    counted: Vec<(CharSequence, u64)>,
     /// The shortest shape, and the longest one if there is a limit.
-    extremes: Vec<Shape>,
+    extremes: Vec<CharSequence>,
     check: Option<CheckDigits>,
 }
 
-impl Pattern {
+impl PatternGenerator {
     /// The lengths of the shortest and the longest text that matches.
-    pub(super) fn lengths(pattern: &str) -> Lengths {
-        regex_syntax::parse(pattern).map_or((0, usize::MAX), |hir| Node::new(&hir).lengths)
+    pub(super) fn lengths(pattern: &str) -> LengthRange {
+        regex_syntax::parse(pattern).map_or((0, usize::MAX), |hir| PatternNode::new(&hir).lengths)
     }
 
     /// `None` if no text was found.
-    pub(super) fn new(pattern: &str, lengths: Lengths, check: Option<CheckDigits>) -> Option<Self> {
-        let node = Node::new(&regex_syntax::parse(pattern).ok()?);
+    pub(super) fn new(
+        pattern: &str,
+        lengths: LengthRange,
+        check: Option<CheckDigits>,
+    ) -> Option<Self> {
+        let node = PatternNode::new(&regex_syntax::parse(pattern).ok()?);
         let (lo, limit) = (lengths.0.max(node.lengths.0), lengths.1.min(node.lengths.1));
         let hi = limit.min(MAX_LENGTH);
-        let expand = |lengths: Lengths, tries: u64| {
+        let expand = |lengths: LengthRange, tries: u64| {
             let (node, mut work) = (&node, MAX_WORK);
             (0..tries).filter_map(move |number| {
-                let mut shape = Shape::new();
+                let mut shape = CharSequence::new();
                 node.expand(lengths, derive(0, number), &mut work, &mut shape)?;
                 // Check digits are computed, so they do not tell texts apart.
                 for at in check
@@ -214,10 +218,11 @@ impl Pattern {
                 .next()
                 .filter(|_| (lo..=hi).contains(&length))
         };
-        let extremes: Vec<Shape> = [exactly(lo), exactly(hi).filter(|_| limit == hi && hi > lo)]
-            .into_iter()
-            .flatten()
-            .collect();
+        let extremes: Vec<CharSequence> =
+            [exactly(lo), exactly(hi).filter(|_| limit == hi && hi > lo)]
+                .into_iter()
+                .flatten()
+                .collect();
         let (mut shapes, mut seen, mut repeats) = (Vec::new(), HashSet::new(), 0);
         // An empty text is a boundary value, and not an ordinary one.
         for shape in expand((lo.max(1), hi), EXPANSIONS) {
@@ -235,7 +240,7 @@ impl Pattern {
         if shapes.is_empty() {
             shapes.push(extremes.first()?.clone());
         }
-        let mut counted: Vec<(Shape, u64)> = Vec::new();
+        let mut counted: Vec<(CharSequence, u64)> = Vec::new();
         let mut total = 0;
         // A pattern with few characters needs longer texts for many rows.
         let longer = exactly(hi.min(lo.saturating_add(40)));
@@ -291,7 +296,7 @@ impl Pattern {
     }
 
     /// The first characters are the digits of `number`. When no number could have more digits, the others follow from its hash.
-    fn write(&self, shape: &Shape, number: u64, out: &mut String) {
+    fn write(&self, shape: &CharSequence, number: u64, out: &mut String) {
         let (mut rest, mut texts) = (number, 1_u64);
         for (at, set) in shape.iter().enumerate() {
             let size = set.len() as u64;
@@ -313,7 +318,7 @@ impl Pattern {
 }
 
 /// Whether a text can have both shapes.
-fn overlap(one: &Shape, other: &Shape) -> bool {
+fn overlap(one: &CharSequence, other: &CharSequence) -> bool {
     one.len() == other.len()
         && one
             .iter()

@@ -1,16 +1,16 @@
 //! Decides where the values of each field come from.
 
-use super::column::{Cell, Column, Source};
-use super::domain::{Domain, Pick};
-use super::facts::{Fact, Test, comparisons, fields_in};
-use super::judge::{Judge, evaluate};
-use super::keys::{self, Distinct};
-use super::numbers::Numbers;
-use super::pattern::{MAX_LENGTH, Pattern};
+use super::column::{CellRequest, ColumnGenerator, ValueSource};
+use super::domain::{ValueDomain, ValuePick};
+use super::facts::{ConstraintOperator, FieldConstraint, comparisons, fields_in};
+use super::judge::{RowValidator, evaluate};
+use super::keys::{self, DistinctValues};
+use super::numbers::NumberDomain;
+use super::pattern::{MAX_LENGTH, PatternGenerator};
 use super::random::{derive, of_text};
 use super::scale::{scale, to_integers};
-use super::text::{Texts, lengths};
-use super::{DEFAULT_TARGET_ROWS, Failure, Options, Result, problems};
+use super::text::{StringGenerator, lengths};
+use super::{DEFAULT_TARGET_ROWS, GenerationFailure, Options, Result, problems};
 use crate::rules::explicit;
 use arrow::array::{
     Array, ArrayRef, BooleanArray, StringViewArray, new_empty_array, new_null_array,
@@ -32,12 +32,12 @@ const PLENTY: u64 = 1 << 24;
 /// A boundary value of free text: it needs quotes in CSV, escapes in JSON, and several bytes for a character.
 const AWKWARD: &str = "Zoë \"O'Neil\", 東京";
 
-pub(super) struct Planner<'a> {
+pub(super) struct SynthPlanner<'a> {
     pub contracts: &'a [ContractEntry],
     pub options: &'a Options,
 }
 
-impl Planner<'_> {
+impl SynthPlanner<'_> {
     pub(super) fn clock(&self) -> RunClock {
         RunClock(self.options.now)
     }
@@ -47,11 +47,11 @@ impl Planner<'_> {
             .contracts
             .iter()
             .find(|entry| entry.binding.contract.name == name);
-        entry.ok_or_else(|| Failure::internal(format!("there is no contract `{name}`")))
+        entry.ok_or_else(|| GenerationFailure::internal(format!("there is no contract `{name}`")))
     }
 
     /// The columns of all fields, with unique keys.
-    pub(super) fn columns(&self, contract: &Contract) -> Result<Vec<Arc<Column>>> {
+    pub(super) fn columns(&self, contract: &Contract) -> Result<Vec<Arc<ColumnGenerator>>> {
         let rows = self.options.rows.max(1);
         let columns = contract
             .fields
@@ -84,7 +84,7 @@ impl Planner<'_> {
         field: &Field,
         rows: u64,
         path: &[(&str, &Reference)],
-    ) -> Result<Column> {
+    ) -> Result<ColumnGenerator> {
         let at = contract
             .fields
             .iter()
@@ -112,17 +112,17 @@ impl Planner<'_> {
             .iter()
             .flat_map(|rule| comparisons(&rule.sql, contract))
             .flatten()
-            .filter(|fact| fact.test == Test::Mend);
+            .filter(|fact| fact.test == ConstraintOperator::Mend);
         let mends: Vec<String> = mends.flat_map(|fact| fact.operands).collect();
-        let judge = Judge::new(vec![field.clone()], rules, self.clock())?;
+        let judge = RowValidator::new(vec![field.clone()], rules, self.clock())?;
         let is_unique = contract
             .unique_columns()
             .any(|key| *key == [field.name.as_str()]);
-        let mut column = Column {
+        let mut column = ColumnGenerator {
             contract: contract.name.clone(),
             name: field.name.clone(),
             seed: of_text(of_text(self.options.seed, &contract.name), &field.name),
-            source: Source::Own(Domain::Bytes),
+            source: ValueSource::Own(ValueDomain::Bytes),
             is_exact,
             has_valid_table: OnceLock::new(),
             mends: mends.iter().filter_map(|sql| judge.compile(sql)).collect(),
@@ -161,9 +161,9 @@ impl Planner<'_> {
             new_empty_array(&column.ty)
         } else {
             let domain = self.domain(contract, field, at, &column, is_unique)?;
-            column.is_exact &= matches!(domain, Domain::Numbers(_));
+            column.is_exact &= matches!(domain, ValueDomain::Numbers(_));
             let edges = domain.edges(&column.ty)?;
-            column.source = Source::Own(domain);
+            column.source = ValueSource::Own(domain);
             edges
         };
         // Null comes after the bounds, which are in the first two rows for all fields.
@@ -171,7 +171,7 @@ impl Planner<'_> {
         column.edges = filter(&edges, &BooleanArray::from(column.accepts(&edges)?))?;
         // Other contracts compute the values of a target on their own, so these must not depend on the other fields of a key.
         if is_unique || is_in_key && column.is_pinned {
-            column.distinct = Some(Distinct::new(&column, rows)?);
+            column.distinct = Some(DistinctValues::new(&column, rows)?);
         }
         Ok(column)
     }
@@ -183,7 +183,7 @@ impl Planner<'_> {
         rows: u64,
         is_in_key: bool,
         path: &[(&str, &Reference)],
-    ) -> Result<Source> {
+    ) -> Result<ValueSource> {
         if let Some(start) = path
             .iter()
             .position(|(contract, earlier)| *contract == from.name && *earlier == reference)
@@ -193,7 +193,7 @@ impl Planner<'_> {
         let contract = explicit(&self.entry(&reference.contract)?.binding.contract);
         let field = contract.field(&reference.target);
         let field = field.ok_or_else(|| {
-            Failure::internal(format!(
+            GenerationFailure::internal(format!(
                 "`{}` has no field `{}`",
                 contract.name, reference.target
             ))
@@ -221,7 +221,7 @@ impl Planner<'_> {
         } else if is_in_key {
             return Err(problems::target_repeats(self.entry(&from.name)?, reference));
         }
-        Ok(Source::Reference {
+        Ok(ValueSource::Reference {
             target: Box::new(target),
             rows: usual.min(most),
             most,
@@ -234,15 +234,15 @@ impl Planner<'_> {
         contract: &Contract,
         field: &Field,
         at: usize,
-        column: &Column,
+        column: &ColumnGenerator,
         is_unique: bool,
-    ) -> Result<Domain> {
+    ) -> Result<ValueDomain> {
         let facts = contract
             .rules
             .iter()
             .flat_map(|rule| comparisons(&rule.sql, contract))
             .flatten();
-        let facts: Vec<Fact> = facts
+        let facts: Vec<FieldConstraint> = facts
             .filter(|fact| fact.field == at && fact.needs.is_empty() && !fact.optional)
             .collect();
         let one_row = column.judge.batch(&[new_null_array(&column.ty, 1)])?;
@@ -251,7 +251,10 @@ impl Planner<'_> {
                 .ok()
                 .filter(|value| value.is_valid(0))
         };
-        if let Some(fact) = facts.iter().find(|fact| fact.test == Test::Equal) {
+        if let Some(fact) = facts
+            .iter()
+            .find(|fact| fact.test == ConstraintOperator::Equal)
+        {
             let mut seen = HashSet::new();
             let values: Vec<ArrayRef> = fact
                 .operands
@@ -260,7 +263,7 @@ impl Planner<'_> {
                 .filter(|one| seen.insert(plain::texts(one).ok()))
                 .collect();
             if !values.is_empty() {
-                return Ok(Domain::OneOf(concat(
+                return Ok(ValueDomain::OneOf(concat(
                     &values.iter().map(|value| &**value).collect::<Vec<_>>(),
                 )?));
             }
@@ -276,8 +279,12 @@ impl Planner<'_> {
                     fact.test,
                     column.judge.accepts(&[Arc::clone(&value)])? == [true],
                 ) {
-                    (Test::Less, true) if stands_alone(contract, at) => Test::AtMost,
-                    (Test::More, true) if stands_alone(contract, at) => Test::AtLeast,
+                    (ConstraintOperator::Less, true) if stands_alone(contract, at) => {
+                        ConstraintOperator::AtMost
+                    }
+                    (ConstraintOperator::More, true) if stands_alone(contract, at) => {
+                        ConstraintOperator::AtLeast
+                    }
                     (test, _) => test,
                 };
                 limits = to_integers(&value)?
@@ -294,19 +301,19 @@ impl Planner<'_> {
                 // The rows must still be valid when somebody reads them.
                 limits.0 += (end.saturating_sub(limits.0) / 2).clamp(0, day);
             }
-            return Numbers::new(field, limits)?
-                .map(|numbers| Domain::Numbers(Box::new(numbers)))
+            return NumberDomain::new(field, limits)?
+                .map(|numbers| ValueDomain::Numbers(Box::new(numbers)))
                 .ok_or_else(|| column.stuck(0));
         }
         if field.ty != DataType::String {
             let least = facts
                 .iter()
-                .filter(|fact| fact.test == Test::Items)
+                .filter(|fact| fact.test == ConstraintOperator::Items)
                 .filter_map(|fact| fact.operands.first()?.parse().ok())
                 .max();
             return Ok(
-                match Domain::of_type(&field.name, &field.ty, self.options.locale)? {
-                    Domain::List(item, _) => Domain::List(item, least.unwrap_or(0)),
+                match ValueDomain::of_type(&field.name, &field.ty, self.options.locale)? {
+                    ValueDomain::List(item, _) => ValueDomain::List(item, least.unwrap_or(0)),
                     other => other,
                 },
             );
@@ -315,7 +322,7 @@ impl Planner<'_> {
             .rules
             .matches
             .as_ref()
-            .map_or(0, |(pattern, _)| Pattern::lengths(pattern).0);
+            .map_or(0, |(pattern, _)| PatternGenerator::lengths(pattern).0);
         for (tag, shortest) in [("matches", of_pattern), ("length", lengths(field).0)] {
             if shortest > MAX_LENGTH {
                 return Err(problems::too_long(
@@ -328,11 +335,11 @@ impl Planner<'_> {
         }
         let patterns: Vec<String> = facts
             .into_iter()
-            .filter(|fact| fact.test == Test::Matches)
+            .filter(|fact| fact.test == ConstraintOperator::Matches)
             .flat_map(|fact| fact.operands)
             .collect();
         texts(
-            Texts::ways(field, &patterns, self.options.locale),
+            StringGenerator::ways(field, &patterns, self.options.locale),
             field,
             column,
             is_unique,
@@ -341,13 +348,15 @@ impl Planner<'_> {
 }
 
 /// Whether a comparison sets a lower bound that rises with the time.
-fn expires(fact: &Fact) -> bool {
+fn expires(fact: &FieldConstraint) -> bool {
     let has_clock = |sql: String| sql.contains("now(") || sql.contains("current_");
-    matches!(fact.test, Test::More | Test::AtLeast)
-        && fact
-            .operands
-            .iter()
-            .any(|sql| has_clock(sql.to_lowercase()))
+    matches!(
+        fact.test,
+        ConstraintOperator::More | ConstraintOperator::AtLeast
+    ) && fact
+        .operands
+        .iter()
+        .any(|sql| has_clock(sql.to_lowercase()))
 }
 
 /// The length of a day, for a type that has days.
@@ -369,7 +378,12 @@ fn stands_alone(contract: &Contract, at: usize) -> bool {
 }
 
 /// Chooses the first way whose texts are mostly valid, or else the best one.
-fn texts(mut ways: Vec<Texts>, field: &Field, column: &Column, is_unique: bool) -> Result<Domain> {
+fn texts(
+    mut ways: Vec<StringGenerator>,
+    field: &Field,
+    column: &ColumnGenerator,
+    is_unique: bool,
+) -> Result<ValueDomain> {
     let accepted = |texts: &[String]| {
         column
             .judge
@@ -429,37 +443,37 @@ fn texts(mut ways: Vec<Texts>, field: &Field, column: &Column, is_unique: bool) 
     if !is_unique && super::meaning::of(field).is_none() {
         edges.push(AWKWARD.to_owned());
     }
-    Ok(Domain::Texts(ways.swap_remove(at), edges))
+    Ok(ValueDomain::Texts(ways.swap_remove(at), edges))
 }
 
 /// The values that a reference can have, as text.
-fn values_of(source: &Source) -> Result<HashSet<Option<String>>> {
-    let Source::Reference { target, most, .. } = source else {
+fn values_of(source: &ValueSource) -> Result<HashSet<Option<String>>> {
+    let ValueSource::Reference { target, most, .. } = source else {
         return Ok(HashSet::new());
     };
     Ok(
-        plain::texts(&target.values(&(0..*most).map(Cell::first).collect::<Vec<_>>())?)?
+        plain::texts(&target.values(&(0..*most).map(CellRequest::first).collect::<Vec<_>>())?)?
             .into_iter()
             .collect(),
     )
 }
 
 /// A value that the target of a reference does not have in a file with at most `rows` rows.
-pub(super) fn missing_value(column: &Column, rows: u64) -> Result<Option<ArrayRef>> {
-    let Source::Reference { target, most, .. } = &column.source else {
+pub(super) fn missing_value(column: &ColumnGenerator, rows: u64) -> Result<Option<ArrayRef>> {
+    let ValueSource::Reference { target, most, .. } = &column.source else {
         return Ok(None);
     };
-    if target.distinct.is_none() || matches!(target.source, Source::Reference { .. }) {
+    if target.distinct.is_none() || matches!(target.source, ValueSource::Reference { .. }) {
         return missing_value(target, rows);
     }
     let last = target.count().min(2_000_000_000) - 1;
     let used = target
         .distinct
         .as_ref()
-        .map_or(0, Distinct::end)
+        .map_or(0, DistinctValues::end)
         .max(rows)
         .max(*most);
     (last >= used)
-        .then(|| target.pick(&[Pick::Nth(last)]))
+        .then(|| target.pick(&[ValuePick::Nth(last)]))
         .transpose()
 }

@@ -1,10 +1,10 @@
 //! Explains why there are no rows for a contract.
 
 use super::facts::fields_in;
-use super::group::Group;
+use super::group::FieldGroup;
 use super::pattern::MAX_LENGTH;
-use super::plan::Planner;
-use super::{Failure, Result};
+use super::plan::SynthPlanner;
+use super::{GenerationFailure, Result};
 use crate::rules::{explicit, tag_item};
 use runi_lang::check::ContractEntry;
 use runi_model::contract::{Contract, Field, Reference};
@@ -16,13 +16,13 @@ use runi_model::types::DataType;
 
 /// A rule about one row, or a reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum RuleName {
+pub(super) enum RuleRef {
     /// The kind, such as `range`, and the field.
     OfField(&'static str, String),
     Titled(String),
 }
 
-impl RuleName {
+impl RuleRef {
     /// The rules of a contract.
     pub(super) fn all(contract: &Contract) -> Vec<Self> {
         let of_field = |field: &Field| {
@@ -137,13 +137,13 @@ fn place(entry: &ContractEntry, item: &str) -> Place {
     )
 }
 
-fn problem(diagnostic: Diagnostic) -> Failure {
-    Failure::Problem(Box::new(diagnostic))
+fn problem(diagnostic: Diagnostic) -> GenerationFailure {
+    GenerationFailure::Problem(Box::new(diagnostic))
 }
 
 /// Finds the rules that keep `fields` from having values in `row`: it removes each rule without which there is still no row.
 pub(super) fn contradiction(
-    planner: &Planner<'_>,
+    planner: &SynthPlanner<'_>,
     name: &str,
     fields: &[String],
     row: u64,
@@ -163,18 +163,18 @@ pub(super) fn contradiction(
     let is_stuck = |contract: &Contract| {
         let groups = planner
             .columns(contract)
-            .and_then(|columns| Group::all(contract, &columns, planner.clock()));
+            .and_then(|columns| FieldGroup::all(contract, &columns, planner.clock()));
         matches!(
             groups.and_then(|groups| groups
                 .iter()
                 .try_for_each(|group| group.values(&[row]).map(drop))),
-            Err(Failure::Stuck { .. })
+            Err(GenerationFailure::Stuck { .. })
         )
     };
     // Null keeps nearly every rule, so `@required` would be a part of each answer.
-    let (required, others): (Vec<_>, Vec<_>) = RuleName::all(&contract)
+    let (required, others): (Vec<_>, Vec<_>) = RuleRef::all(&contract)
         .into_iter()
-        .partition(|rule| matches!(rule, RuleName::OfField("required", _)));
+        .partition(|rule| matches!(rule, RuleRef::OfField("required", _)));
     let mut needed = Vec::new();
     for (at, rule) in others.iter().chain(&required).enumerate() {
         if at >= others.len() && needed.len() >= 2 {
@@ -237,7 +237,7 @@ pub(super) fn contradiction(
     }
     let is_blamed = |one: &&Reference| {
         one.contract != name
-            && needed.contains(&&RuleName::OfField("references", one.column.clone()))
+            && needed.contains(&&RuleRef::OfField("references", one.column.clone()))
     };
     let is_key = |field: &String| whole.unique_columns().any(|key| key.contains(field));
     let like = &planner.options.like;
@@ -258,7 +258,12 @@ pub(super) fn contradiction(
     Ok(diagnostic.with_help(help))
 }
 
-pub(super) fn too_few(entry: &ContractEntry, key: &[String], found: u64, rows: u64) -> Failure {
+pub(super) fn too_few(
+    entry: &ContractEntry,
+    key: &[String],
+    found: u64,
+    rows: u64,
+) -> GenerationFailure {
     let contract = &entry.binding.contract;
     let item = match contract.keys.iter().find(|known| known.columns == key) {
         Some(known) if known.primary => "@key".to_owned(),
@@ -285,7 +290,7 @@ pub(super) fn too_few(entry: &ContractEntry, key: &[String], found: u64, rows: u
     problem(Diagnostic::new(&TOO_FEW_VALUES, place(entry, &item), message).with_help(help))
 }
 
-pub(super) fn target_repeats(entry: &ContractEntry, reference: &Reference) -> Failure {
+pub(super) fn target_repeats(entry: &ContractEntry, reference: &Reference) -> GenerationFailure {
     let Reference {
         column,
         contract,
@@ -295,14 +300,19 @@ pub(super) fn target_repeats(entry: &ContractEntry, reference: &Reference) -> Fa
     let message = format!(
         "`{column}` is part of a key, but takes its values from `{contract}.{target}`, where they can repeat"
     );
-    let place = RuleName::OfField("references", column.clone()).place(entry);
+    let place = RuleRef::OfField("references", column.clone()).place(entry);
     problem(
         Diagnostic::new(&TOO_FEW_VALUES, place, message)
             .with_help(format!("add `@unique` to `{target}` of `{contract}`")),
     )
 }
 
-pub(super) fn too_long(entry: &ContractEntry, field: &str, tag: &str, shortest: usize) -> Failure {
+pub(super) fn too_long(
+    entry: &ContractEntry,
+    field: &str,
+    tag: &str,
+    shortest: usize,
+) -> GenerationFailure {
     let message = format!(
         "the shortest text for `{field}` has {shortest} characters, but at most {MAX_LENGTH} are generated"
     );
@@ -317,10 +327,13 @@ pub(super) fn too_long(entry: &ContractEntry, field: &str, tag: &str, shortest: 
 }
 
 /// `circle` has each reference with its contract.
-pub(super) fn circle(planner: &Planner<'_>, circle: &[(&str, &Reference)]) -> Failure {
+pub(super) fn circle(
+    planner: &SynthPlanner<'_>,
+    circle: &[(&str, &Reference)],
+) -> GenerationFailure {
     let mut places = circle.iter().filter_map(|(contract, reference)| {
         Some(
-            RuleName::OfField("references", reference.column.clone())
+            RuleRef::OfField("references", reference.column.clone())
                 .place(planner.entry(contract).ok()?),
         )
     });

@@ -17,7 +17,7 @@ const DAYS: (i128, i128) = (-719_162, 2_932_896);
 const FIRST_DAY: i128 = 18_262;
 
 /// The values of a type as integers: for example days, or cents for `decimal(10, 2)`.
-pub(crate) struct Scale {
+pub(crate) struct IntegerScale {
     pub least: i128,
     pub most: i128,
     /// The first value to use, chosen to be readable.
@@ -27,9 +27,9 @@ pub(crate) struct Scale {
 }
 
 /// `None` for floats.
-pub(crate) fn scale(ty: &DataType) -> Option<Scale> {
+pub(crate) fn scale(ty: &DataType) -> Option<IntegerScale> {
     if let Some((least, most)) = ty.integer_bounds() {
-        return Some(Scale {
+        return Some(IntegerScale {
             least,
             most,
             start: 1,
@@ -43,14 +43,14 @@ pub(crate) fn scale(ty: &DataType) -> Option<Scale> {
                 ten(u32::from(*precision)) - 1,
                 ten(u32::try_from(*scale).unwrap_or(0)),
             );
-            Scale {
+            IntegerScale {
                 least: -most,
                 most,
                 start: one,
                 step: one,
             }
         }
-        DataType::Date => Scale {
+        DataType::Date => IntegerScale {
             least: DAYS.0,
             most: DAYS.1,
             start: FIRST_DAY,
@@ -58,7 +58,7 @@ pub(crate) fn scale(ty: &DataType) -> Option<Scale> {
         },
         DataType::Time => {
             let second = 1_000_000;
-            Scale {
+            IntegerScale {
                 least: 0,
                 most: 86_400 * second - 1,
                 start: 43_200 * second,
@@ -75,7 +75,7 @@ pub(crate) fn scale(ty: &DataType) -> Option<Scale> {
             let day = 86_400 * second;
             let (least, most) = (DAYS.0 * day, (DAYS.1 + 1) * day - 1);
             // A text cannot name the nanoseconds before the first whole second.
-            Scale {
+            IntegerScale {
                 least: least.max(i128::from(i64::MIN) / second * second),
                 most: most.min(i64::MAX.into()),
                 start: FIRST_DAY * day,

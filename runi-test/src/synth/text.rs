@@ -2,8 +2,8 @@
 
 use super::formats::{self, CheckDigits};
 use super::locale::{Locale, ascii, sample};
-use super::meaning::{self, Meaning};
-use super::pattern::{Lengths, Pattern};
+use super::meaning::{self, SemanticType};
+use super::pattern::{LengthRange, PatternGenerator};
 use super::random::{derive, index, shuffle};
 use arrow::array::StringViewArray;
 use arrow::datatypes::DataType;
@@ -26,8 +26,8 @@ const ADJECTIVES: &str =
 const NOUNS: &str = "table,river,garden,window,paper,engine,market,bridge,lamp,basket,ticket,forest,bottle,letter,chair,harbor";
 
 /// One way to generate the texts of a field. Its texts may still break a rule of the field.
-pub(crate) enum Texts {
-    Pattern(Pattern),
+pub(crate) enum StringGenerator {
+    Pattern(PatternGenerator),
     /// A word of each list, and `end`. With a `separator`, a number before `end` tells texts apart when all combinations are used.
     Words {
         lists: Vec<Vec<String>>,
@@ -38,7 +38,7 @@ pub(crate) enum Texts {
     },
 }
 
-impl Texts {
+impl StringGenerator {
     /// The ways that may fit a field, the most realistic one first. `patterns` are those that other rules suggest.
     pub(crate) fn ways(field: &Field, patterns: &[String], locale: &Locale) -> Vec<Self> {
         let lengths = lengths(field);
@@ -62,7 +62,7 @@ impl Texts {
             // One pattern may have the start, another one the end, and a third one the length.
             let common = own
                 .clone()
-                .map(|source| Pattern::lengths(source))
+                .map(|source| PatternGenerator::lengths(source))
                 .fold(lengths, |(lo, hi), (least, most)| {
                     (lo.max(least), hi.min(most))
                 });
@@ -100,7 +100,7 @@ impl Texts {
         ways
     }
 
-    /// How many different texts [`Texts::nth`] has.
+    /// How many different texts [`StringGenerator::nth`] has.
     pub(crate) fn count(&self) -> u64 {
         match self {
             Self::Pattern(pattern) => pattern.count(),
@@ -149,7 +149,7 @@ impl Texts {
         }
     }
 
-    /// If there are few texts: all of them, and the position of the one that [`Texts::any`] writes for a hash. Rows can share their bytes.
+    /// If there are few texts: all of them, and the position of the one that [`StringGenerator::any`] writes for a hash. Rows can share their bytes.
     pub(super) fn table(&self) -> Option<(&StringViewArray, impl Fn(u64) -> u32)> {
         let Self::Words {
             lists, end, table, ..
@@ -184,7 +184,7 @@ impl Texts {
 }
 
 /// The lengths that `@length` allows.
-pub(crate) fn lengths(field: &Field) -> Lengths {
+pub(crate) fn lengths(field: &Field) -> LengthRange {
     let size = |bound: i128| usize::try_from(bound.max(0)).unwrap_or(usize::MAX);
     match field
         .rules
@@ -210,16 +210,24 @@ fn combination(lists: &[Vec<String>], number: u64) -> impl Iterator<Item = &str>
     })
 }
 
-fn pattern(source: &str, lengths: Lengths, check: Option<CheckDigits>) -> Option<Texts> {
-    Pattern::new(source, lengths, check).map(Texts::Pattern)
+fn pattern(
+    source: &str,
+    lengths: LengthRange,
+    check: Option<CheckDigits>,
+) -> Option<StringGenerator> {
+    PatternGenerator::new(source, lengths, check).map(StringGenerator::Pattern)
 }
 
-fn words(mut lists: Vec<Vec<String>>, separator: Option<&'static str>, end: &'static str) -> Texts {
+fn words(
+    mut lists: Vec<Vec<String>>,
+    separator: Option<&'static str>,
+    end: &'static str,
+) -> StringGenerator {
     for list in &mut lists {
         let mut seen = HashSet::new();
         list.retain(|word| seen.insert(word.clone()));
     }
-    Texts::Words {
+    StringGenerator::Words {
         lists,
         separator,
         end,
@@ -231,11 +239,11 @@ fn list(words: &str) -> Vec<String> {
     words.split(',').map(str::to_owned).collect()
 }
 
-fn of_format(format: &str, lengths: Lengths, locale: &Locale) -> Vec<Texts> {
+fn of_format(format: &str, lengths: LengthRange, locale: &Locale) -> Vec<StringGenerator> {
     let codes = formats::codes(format, locale)
         .into_iter()
         .map(|codes| words(vec![list(&codes.join(","))], None, ""));
-    let mut ways: Vec<Texts> = codes.collect();
+    let mut ways: Vec<StringGenerator> = codes.collect();
     if format == "email" {
         let names = |names| sample(names, WORDS_PER_PART).map(ascii).collect();
         ways.push(words(
@@ -256,7 +264,11 @@ fn of_format(format: &str, lengths: Lengths, locale: &Locale) -> Vec<Texts> {
     ways
 }
 
-fn of_meaning(meaning: Option<Meaning>, lengths: Lengths, locale: &Locale) -> Vec<Texts> {
+fn of_meaning(
+    meaning: Option<SemanticType>,
+    lengths: LengthRange,
+    locale: &Locale,
+) -> Vec<StringGenerator> {
     let spaced = |lists: Vec<Vec<String>>| {
         let parts = lists
             .into_iter()
@@ -274,13 +286,15 @@ fn of_meaning(meaning: Option<Meaning>, lengths: Lengths, locale: &Locale) -> Ve
     let part = |words| sample(words, WORDS_PER_PART).map(str::to_owned).collect();
 
     match meaning {
-        Some(Meaning::Format(format)) => of_format(format, lengths, locale),
-        Some(Meaning::FirstName) => spaced(vec![all(locale.first_names)]),
-        Some(Meaning::LastName) => spaced(vec![all(locale.last_names)]),
-        Some(Meaning::Person) => spaced(vec![part(locale.first_names), part(locale.last_names)]),
-        Some(Meaning::Company) => spaced(vec![all(locale.last_names), all(locale.companies)]),
-        Some(Meaning::City) => spaced(vec![list(locale.cities)]),
-        Some(Meaning::Street) => {
+        Some(SemanticType::Format(format)) => of_format(format, lengths, locale),
+        Some(SemanticType::FirstName) => spaced(vec![all(locale.first_names)]),
+        Some(SemanticType::LastName) => spaced(vec![all(locale.last_names)]),
+        Some(SemanticType::Person) => {
+            spaced(vec![part(locale.first_names), part(locale.last_names)])
+        }
+        Some(SemanticType::Company) => spaced(vec![all(locale.last_names), all(locale.companies)]),
+        Some(SemanticType::City) => spaced(vec![list(locale.cities)]),
+        Some(SemanticType::Street) => {
             let streets = locale.streets(MAX_TABLE as usize / HOUSE_NUMBERS);
             let numbers = (1..=HOUSE_NUMBERS)
                 .map(|number| number.to_string())
@@ -291,17 +305,17 @@ fn of_meaning(meaning: Option<Meaning>, lengths: Lengths, locale: &Locale) -> Ve
                 vec![streets, numbers]
             })
         }
-        Some(Meaning::Postcode) => patterns(&[locale.postcode]),
-        Some(Meaning::Phone) => patterns(&[locale.phone, r"\+999[0-9]{9}"]),
-        Some(Meaning::Code) => patterns(&["[A-Z]{2}-[0-9]{7}"]),
-        Some(Meaning::Sentence) => spaced(vec![
+        Some(SemanticType::Postcode) => patterns(&[locale.postcode]),
+        Some(SemanticType::Phone) => patterns(&[locale.phone, r"\+999[0-9]{9}"]),
+        Some(SemanticType::Code) => patterns(&["[A-Z]{2}-[0-9]{7}"]),
+        Some(SemanticType::Sentence) => spaced(vec![
             list(ADJECTIVES),
             list(NOUNS),
             list("with,for,near,without"),
             list(ADJECTIVES),
             list(NOUNS),
         ]),
-        Some(Meaning::Birth | Meaning::Between(..)) | None => {
+        Some(SemanticType::Birth | SemanticType::Between(..)) | None => {
             spaced(vec![list(ADJECTIVES), list(NOUNS)])
         }
     }

@@ -3,16 +3,16 @@
 //! One field gets a wrong value, or a `@rule` is turned into its opposite. The other fields are generated as always, so they keep their
 //! rules. The engine then confirms that the row breaks this rule and no other.
 
-use super::column::{Cell, Column, Source};
-use super::domain::{Domain, Pick};
+use super::column::{CellRequest, ColumnGenerator, ValueSource};
+use super::domain::{ValueDomain, ValuePick};
 use super::facts::fields_in;
-use super::group::Group;
-use super::judge::Judge;
+use super::group::FieldGroup;
+use super::judge::RowValidator;
 use super::plan::missing_value;
-use super::problems::RuleName;
+use super::problems::RuleRef;
 use super::scale::from_integers;
 use super::text::lengths;
-use super::{Failure, Generator, Result, SynthError, assemble};
+use super::{GenerationFailure, Generator, Result, SynthError, assemble};
 use crate::rules::key_name;
 use arrow::array::{
     Array, ArrayRef, AsArray, RecordBatch, StringViewArray, new_empty_array, new_null_array,
@@ -29,7 +29,7 @@ const CANDIDATES: u64 = 64;
 
 /// A row, and the only rule that it breaks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Violation {
+pub struct SyntheticViolation {
     /// Counted from 1.
     pub row: u64,
     /// As in the quarantine, such as `range:price`.
@@ -41,7 +41,7 @@ pub struct Violations {
     /// These take the place of the last rows of the generator.
     pub rows: RecordBatch,
     /// In the order of the rows. Of two rows with the same key, one may be valid.
-    pub expected: Vec<Violation>,
+    pub expected: Vec<SyntheticViolation>,
     /// The rules that no row breaks: none was found that breaks them alone, or there are too few rows.
     pub unbroken: Vec<String>,
     /// Whether a rule was not tried, because no row was left for it.
@@ -49,7 +49,7 @@ pub struct Violations {
 }
 
 /// A contract that a violating row keeps, and the columns that differ from the valid ones.
-type Variant = (Contract, Vec<(usize, Column)>);
+type ContractVariant = (Contract, Vec<(usize, ColumnGenerator)>);
 
 impl Generator<'_> {
     /// A row for each rule, and two for a key or for a rule with two bounds. The first row of the generator always stays valid.
@@ -62,7 +62,7 @@ impl Generator<'_> {
     }
 
     fn find_violations(&self) -> Result<Violations> {
-        let judge = Judge::new(
+        let judge = RowValidator::new(
             self.contract.fields.clone(),
             self.contract.rules.clone(),
             self.planner.clock(),
@@ -93,7 +93,7 @@ impl Generator<'_> {
             ]
             .into_iter();
             expected.extend(rejected.filter(|(_, kept)| key.duplicates != *kept).map(
-                |(row, _)| Violation {
+                |(row, _)| SyntheticViolation {
                     row,
                     rule: rule.clone(),
                 },
@@ -101,7 +101,7 @@ impl Generator<'_> {
             rows.extend(pair.into_iter().rev());
             free -= 2;
         }
-        for rule in RuleName::all(&self.contract).iter().rev() {
+        for rule in RuleRef::all(&self.contract).iter().rev() {
             let before = free;
             let broken = seen_in_one_row(rule);
             for variant in self.variants(rule)?.into_iter().rev() {
@@ -111,7 +111,7 @@ impl Generator<'_> {
                     .flatten()
                 {
                     rows.push(row);
-                    expected.push(Violation {
+                    expected.push(SyntheticViolation {
                         row: free,
                         rule: rule.id(),
                     });
@@ -136,9 +136,9 @@ impl Generator<'_> {
     /// The row of a variant, if it breaks exactly the rules `broken`.
     fn row(
         &self,
-        (contract, changed): Variant,
+        (contract, changed): ContractVariant,
         row: u64,
-        judge: &Judge,
+        judge: &RowValidator,
         broken: &[String],
     ) -> Result<Option<RecordBatch>> {
         let mut columns = self.columns.clone();
@@ -151,16 +151,16 @@ impl Generator<'_> {
             .filter(|(_, column)| self.may_refer_to_violation(column, row))
         {
             let pick = if column.distinct.is_some() {
-                Pick::Null
+                ValuePick::Null
             } else {
-                Pick::Nth(0)
+                ValuePick::Nth(0)
             };
             columns[at] = Arc::new(self.constant(at, column.pick(&[pick])?)?);
         }
         for (at, column) in changed {
             columns[at] = Arc::new(column);
         }
-        let Some(groups) = if_possible(Group::all(&contract, &columns, self.planner.clock()))?
+        let Some(groups) = if_possible(FieldGroup::all(&contract, &columns, self.planner.clock()))?
         else {
             return Ok(None);
         };
@@ -172,37 +172,42 @@ impl Generator<'_> {
             batch.column(at).is_null(0)
                 || groups
                     .iter()
-                    .flat_map(Group::computed_keys)
+                    .flat_map(FieldGroup::computed_keys)
                     .any(|other| other == at)
         };
         Ok((self
             .groups
             .iter()
-            .flat_map(Group::computed_keys)
+            .flat_map(FieldGroup::computed_keys)
             .all(is_safe)
             && judge.broken(batch.columns())? == [broken])
         .then_some(batch))
     }
 
     /// Whether the usual value of a column in this row may lead to one of the last rows of its own contract.
-    fn may_refer_to_violation(&self, column: &Column, row: u64) -> bool {
+    fn may_refer_to_violation(&self, column: &ColumnGenerator, row: u64) -> bool {
         let most_violations = 2
-            * (RuleName::all(&self.contract).len() + self.contract.unique_columns().count()) as u64;
+            * (RuleRef::all(&self.contract).len() + self.contract.unique_columns().count()) as u64;
         let valid = self
             .planner
             .options
             .rows
             .saturating_sub(most_violations)
             .max(1);
-        matches!(&column.source, Source::Reference { target, .. } if target.contract == self.contract.name)
+        matches!(&column.source, ValueSource::Reference { target, .. } if target.contract == self.contract.name)
             && column
                 .distinct
                 .as_ref()
-                .is_none_or(|distinct| distinct.number(Cell::first(row)) >= valid)
+                .is_none_or(|distinct| distinct.number(CellRequest::first(row)) >= valid)
     }
 
     /// The valid row `row`, and the next one with the same key.
-    fn duplicate(&self, key: &Key, row: u64, judge: &Judge) -> Result<Option<[RecordBatch; 2]>> {
+    fn duplicate(
+        &self,
+        key: &Key,
+        row: u64,
+        judge: &RowValidator,
+    ) -> Result<Option<[RecordBatch; 2]>> {
         // With the same value to order by, the position decides which row is kept.
         let is_copied =
             |name: &String| key.columns.contains(name) || key.order.as_ref() == Some(name);
@@ -232,7 +237,8 @@ impl Generator<'_> {
                     at,
                     self.constant(
                         at,
-                        self.columns[at].pick(&[Pick::Nth(distinct.number(Cell::first(row)))])?,
+                        self.columns[at]
+                            .pick(&[ValuePick::Nth(distinct.number(CellRequest::first(row)))])?,
                     )?,
                 ));
             }
@@ -262,10 +268,10 @@ impl Generator<'_> {
             .map(|second| [first, second]))
     }
 
-    fn variants(&self, rule: &RuleName) -> Result<Vec<Variant>> {
+    fn variants(&self, rule: &RuleRef) -> Result<Vec<ContractVariant>> {
         let without = rule.removed_from(&self.contract);
         let (at, candidates) = match rule {
-            RuleName::OfField(kind, name) => {
+            RuleRef::OfField(kind, name) => {
                 let Some(at) = self
                     .contract
                     .fields
@@ -276,7 +282,7 @@ impl Generator<'_> {
                 };
                 (at, self.wrong_values(kind, at, &without)?)
             }
-            RuleName::Titled(title) => {
+            RuleRef::Titled(title) => {
                 let Some(rule) = self.contract.rules.iter().find(|rule| rule.title == *title)
                 else {
                     return Ok(Vec::new());
@@ -316,13 +322,11 @@ impl Generator<'_> {
             }
         }
         // Only the two bounds of a rule give values that are sure to differ.
-        variants.truncate(
-            if matches!(rule, RuleName::OfField("range" | "length", _)) {
-                2
-            } else {
-                1
-            },
-        );
+        variants.truncate(if matches!(rule, RuleRef::OfField("range" | "length", _)) {
+            2
+        } else {
+            1
+        });
         Ok(variants)
     }
 
@@ -341,7 +345,7 @@ impl Generator<'_> {
                     .collect()
             }
             // Any other value could break the reference, too.
-            (_, Source::Reference { .. }) => Vec::new(),
+            (_, ValueSource::Reference { .. }) => Vec::new(),
             ("range", _) => {
                 let Some(numbers) = column.numbers() else {
                     return Ok(Vec::new());
@@ -388,7 +392,7 @@ impl Generator<'_> {
 
     /// Some valid values of a field, the boundary values first.
     fn sample(&self, contract: &Contract, field: &Field) -> Result<ArrayRef> {
-        let cells: Vec<Cell> = (0..CANDIDATES).map(Cell::first).collect();
+        let cells: Vec<CellRequest> = (0..CANDIDATES).map(CellRequest::first).collect();
         let rows = self.planner.options.rows.max(1);
         let values = self
             .planner
@@ -398,19 +402,19 @@ impl Generator<'_> {
     }
 
     /// A column that always has this value.
-    fn constant(&self, at: usize, value: ArrayRef) -> Result<Column> {
+    fn constant(&self, at: usize, value: ArrayRef) -> Result<ColumnGenerator> {
         let field = &self.contract.fields[at];
         let ty = if matches!(field.ty, DataType::Enum(_)) {
             DataType::String
         } else {
             field.ty.clone()
         };
-        Ok(Column {
+        Ok(ColumnGenerator {
             contract: self.contract.name.clone(),
             name: field.name.clone(),
             ty: value.data_type().clone(),
             seed: 0,
-            judge: Judge::new(
+            judge: RowValidator::new(
                 vec![Field::new(&field.name, ty)],
                 Vec::new(),
                 self.planner.clock(),
@@ -421,7 +425,7 @@ impl Generator<'_> {
             nullable: false,
             is_unique: false,
             edges: new_empty_array(value.data_type()),
-            source: Source::Own(Domain::OneOf(value)),
+            source: ValueSource::Own(ValueDomain::OneOf(value)),
             distinct: None,
             is_pinned: true,
             learned: None,
@@ -429,9 +433,9 @@ impl Generator<'_> {
     }
 }
 
-/// What a [`Judge`] says about a row that breaks only this rule. It cannot see that a reference is broken.
-fn seen_in_one_row(rule: &RuleName) -> Vec<String> {
-    if matches!(rule, RuleName::OfField("references", _)) {
+/// What a [`RowValidator`] says about a row that breaks only this rule. It cannot see that a reference is broken.
+fn seen_in_one_row(rule: &RuleRef) -> Vec<String> {
+    if matches!(rule, RuleRef::OfField("references", _)) {
         Vec::new()
     } else {
         vec![rule.id()]
@@ -442,7 +446,7 @@ fn seen_in_one_row(rule: &RuleName) -> Vec<String> {
 fn if_possible<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
-        Err(Failure::Stuck { .. } | Failure::Problem(_)) => Ok(None),
+        Err(GenerationFailure::Stuck { .. } | GenerationFailure::Problem(_)) => Ok(None),
         Err(failure) => Err(failure),
     }
 }

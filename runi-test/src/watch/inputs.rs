@@ -12,10 +12,10 @@ use std::path::Path;
 /// It lists what counts, instead of what does not. Otherwise, a log of the command in the workspace would start one round after the other.
 #[derive(Debug, Default)]
 pub struct Inputs {
-    read: Places,
-    written: Places,
+    read: LocationSet,
+    written: LocationSet,
     /// The directories of plugins.
-    plugins: Places,
+    plugins: LocationSet,
 }
 
 impl Inputs {
@@ -91,12 +91,12 @@ fn is_temporary(path: &str, name: &str) -> bool {
 
 /// Files, directories, globs and tables of database files.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(super) struct LocationSet {
     paths: BTreeSet<String>,
     globs: BTreeMap<String, Option<GlobSet>>,
 }
 
-impl Places {
+impl LocationSet {
     pub(super) fn add(&mut self, workspace: &Workspace, path: &str) {
         let inside = workspace
             .root()

@@ -1,10 +1,10 @@
 //! The scenarios that have to run again.
 
-use super::inputs::Places;
+use super::inputs::LocationSet;
 use crate::fingerprint::Fingerprint;
 use crate::suite::Selection;
 use runi_lang::select::SelectError;
-use runi_lang::workspace::index::Digest;
+use runi_lang::workspace::index::ItemDigest;
 use runi_lang::workspace::{Report, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::sql::SqlEngine;
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A scenario is due if its compiled form or a file that it reads has changed. It stays due until it is [done](Self::done).
 #[derive(Debug, Default)]
 pub struct Reruns {
-    features: BTreeMap<String, Digest>,
+    features: BTreeMap<String, ItemDigest>,
     /// By slug.
     scenarios: BTreeMap<String, Option<Fingerprint>>,
     due: BTreeSet<String>,
@@ -59,7 +59,7 @@ impl Reruns {
             .collect();
         let (edited, mut slugs) = (std::mem::take(&mut self.edited), BTreeSet::new());
         for (_, scenario) in workspace.scenarios() {
-            let mut read = Places::default();
+            let mut read = LocationSet::default();
             scenario
                 .sources
                 .iter()

@@ -7,7 +7,7 @@ use crate::fingerprint::Fingerprint;
 use crate::runs::TestRuns;
 use crate::suite::{Selection, Suite, Test};
 use runi_lang::select::SelectError;
-use runi_lang::workspace::index::Digest;
+use runi_lang::workspace::index::ItemDigest;
 use runi_lang::workspace::{Report, Workspace};
 use runi_model::diagnostic::Diagnostic;
 use runi_model::sql::SqlEngine;
@@ -16,8 +16,8 @@ use std::path::PathBuf;
 
 /// A feature file, as a round has seen it.
 #[derive(Debug)]
-struct Feature {
-    digest: Digest,
+struct WatchedFeature {
+    digest: ItemDigest,
     /// The times of what its tests read, by path.
     data: BTreeMap<String, Option<Fingerprint>>,
     tests: Vec<Option<Fingerprint>>,
@@ -28,7 +28,7 @@ struct Feature {
 pub struct Retests {
     root: PathBuf,
     selection: Selection,
-    features: BTreeMap<String, Feature>,
+    features: BTreeMap<String, WatchedFeature>,
     /// Whether each test has passed.
     known: BTreeMap<Fingerprint, bool>,
     /// Tests during which a file has changed, so that they may have read a half-written one. They run once more, but only once, because another
@@ -135,7 +135,7 @@ impl Retests {
             if stale.contains(path) {
                 self.features.insert(
                     path.to_owned(),
-                    Feature {
+                    WatchedFeature {
                         digest,
                         data: BTreeMap::new(),
                         tests: Vec::new(),

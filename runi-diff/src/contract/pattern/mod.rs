@@ -6,7 +6,7 @@
 
 mod nfa;
 
-use nfa::{Nfa, State, StateId};
+use nfa::{Nfa, NfaState, StateId};
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ pub(super) const ANYTHING: &str = "(?s:.*)";
 
 /// Example strings that show how two patterns differ. Both are `None` if the patterns are equivalent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Difference {
+pub(super) struct PatternDifference {
     /// A shortest string that only the old pattern matches.
     pub(super) only_old: Option<String>,
     /// A shortest string that only the new pattern matches.
@@ -28,7 +28,7 @@ pub(super) struct Difference {
 }
 
 /// Compares the strings that two patterns match in full, as `@matches` does. `None` if that cannot be decided.
-pub(super) fn compare(old: &str, new: &str) -> Option<Difference> {
+pub(super) fn compare(old: &str, new: &str) -> Option<PatternDifference> {
     let (old, new) = (Nfa::new(old)?, Nfa::new(new)?);
     PairSearch {
         sides: [StateSets::new(&old), StateSets::new(&new)],
@@ -72,11 +72,11 @@ impl<'n> StateSets<'n> {
             }
             *steps += 1;
             match self.nfa.state(id) {
-                Some(State::Split(ways)) => open.extend(ways),
-                Some(State::Start(next)) if at_start => open.push(*next),
+                Some(NfaState::Split(ways)) => open.extend(ways),
+                Some(NfaState::Start(next)) if at_start => open.push(*next),
                 // `End` states are kept, because the string may end here.
-                Some(State::Chars(..) | State::End(_) | State::Match) => set.push(id),
-                Some(State::Start(_)) | None => {}
+                Some(NfaState::Chars(..) | NfaState::End(_) | NfaState::Match) => set.push(id),
+                Some(NfaState::Start(_)) | None => {}
             }
         }
         set.sort_unstable();
@@ -105,11 +105,11 @@ impl<'n> StateSets<'n> {
             }
             *steps += 1;
             match self.nfa.state(id) {
-                Some(State::Match) => return true,
-                Some(State::Split(ways)) => open.extend(ways),
-                Some(State::End(next)) => open.push(*next),
-                Some(State::Start(next)) if at_start => open.push(*next),
-                Some(State::Start(_) | State::Chars(..)) | None => {}
+                Some(NfaState::Match) => return true,
+                Some(NfaState::Split(ways)) => open.extend(ways),
+                Some(NfaState::End(next)) => open.push(*next),
+                Some(NfaState::Start(next)) if at_start => open.push(*next),
+                Some(NfaState::Start(_) | NfaState::Chars(..)) | None => {}
             }
         }
         false
@@ -119,7 +119,7 @@ impl<'n> StateSets<'n> {
     fn transitions(&self, set: usize) -> impl Iterator<Item = (&'n [(u32, u32)], StateId)> {
         let states = self.sets.get(set).map(AsRef::as_ref).unwrap_or_default();
         states.iter().filter_map(|id| match self.nfa.state(*id) {
-            Some(State::Chars(ranges, next)) => Some((ranges.as_ref(), *next)),
+            Some(NfaState::Chars(ranges, next)) => Some((ranges.as_ref(), *next)),
             _ => None,
         })
     }
@@ -146,7 +146,7 @@ struct PairSearch<'n> {
 }
 
 impl PairSearch<'_> {
-    fn run(mut self) -> Option<Difference> {
+    fn run(mut self) -> Option<PatternDifference> {
         let steps = &mut self.steps;
         let first = self
             .sides
@@ -158,7 +158,7 @@ impl PairSearch<'_> {
         }];
         let mut known = FxHashSet::from_iter([first]);
         let mut open = VecDeque::from([0]);
-        let mut found = Difference::default();
+        let mut found = PatternDifference::default();
         while let Some(at) = open.pop_front() {
             let sets = visited.get(at)?.sets;
             let [old, new] = [
@@ -306,19 +306,19 @@ mod tests {
     fn relation(old: &str, new: &str) -> &'static str {
         match compare(old, new) {
             None => "unknown",
-            Some(Difference {
+            Some(PatternDifference {
                 only_old: None,
                 only_new: None,
             }) => "same",
-            Some(Difference {
+            Some(PatternDifference {
                 only_old: Some(_),
                 only_new: None,
             }) => "narrower",
-            Some(Difference {
+            Some(PatternDifference {
                 only_old: None,
                 only_new: Some(_),
             }) => "wider",
-            Some(Difference {
+            Some(PatternDifference {
                 only_old: Some(_),
                 only_new: Some(_),
             }) => "other",

@@ -12,7 +12,7 @@ pub(super) type StateId = u32;
 const MAX_STATES: usize = 20_000;
 
 #[derive(Debug)]
-pub(super) enum State {
+pub(super) enum NfaState {
     /// Consumes one character of these sorted, inclusive ranges.
     Chars(Box<[(u32, u32)]>, StateId),
     /// Continues in all of these states without consuming a character.
@@ -26,7 +26,7 @@ pub(super) enum State {
 
 #[derive(Debug)]
 pub(super) struct Nfa {
-    states: Vec<State>,
+    states: Vec<NfaState>,
     start: StateId,
 }
 
@@ -38,7 +38,7 @@ impl Nfa {
             states: Vec::new(),
             start: 0,
         };
-        let end = nfa.add(State::Match)?;
+        let end = nfa.add(NfaState::Match)?;
         let after = nfa.any_text(end)?;
         let inner = nfa.build(&hir, after)?;
         nfa.start = nfa.any_text(inner)?;
@@ -49,11 +49,11 @@ impl Nfa {
         self.start
     }
 
-    pub(super) fn state(&self, id: StateId) -> Option<&State> {
+    pub(super) fn state(&self, id: StateId) -> Option<&NfaState> {
         self.states.get(id as usize)
     }
 
-    fn add(&mut self, state: State) -> Option<StateId> {
+    fn add(&mut self, state: NfaState) -> Option<StateId> {
         let id = StateId::try_from(self.states.len())
             .ok()
             .filter(|_| self.states.len() < MAX_STATES)?;
@@ -63,14 +63,17 @@ impl Nfa {
 
     /// Matches `.*` including line breaks, then continues in `next`.
     fn any_text(&mut self, next: StateId) -> Option<StateId> {
-        let again = self.add(State::Split(vec![next]))?;
-        let any = self.add(State::Chars(Box::new([(0, u32::from(char::MAX))]), again))?;
+        let again = self.add(NfaState::Split(vec![next]))?;
+        let any = self.add(NfaState::Chars(
+            Box::new([(0, u32::from(char::MAX))]),
+            again,
+        ))?;
         self.split(again, any);
         Some(again)
     }
 
     fn split(&mut self, at: StateId, to: StateId) {
-        if let Some(State::Split(ways)) = self.states.get_mut(at as usize) {
+        if let Some(NfaState::Split(ways)) = self.states.get_mut(at as usize) {
             ways.push(to);
         }
     }
@@ -82,15 +85,18 @@ impl Nfa {
             HirKind::Literal(literal) => {
                 let text = std::str::from_utf8(&literal.0).ok()?;
                 text.chars().rev().try_fold(next, |next, c| {
-                    self.add(State::Chars(Box::new([(u32::from(c), u32::from(c))]), next))
+                    self.add(NfaState::Chars(
+                        Box::new([(u32::from(c), u32::from(c))]),
+                        next,
+                    ))
                 })
             }
             HirKind::Class(class) => {
                 let ranges = ranges(class)?;
-                self.add(State::Chars(ranges, next))
+                self.add(NfaState::Chars(ranges, next))
             }
-            HirKind::Look(Look::Start) => self.add(State::Start(next)),
-            HirKind::Look(Look::End) => self.add(State::End(next)),
+            HirKind::Look(Look::Start) => self.add(NfaState::Start(next)),
+            HirKind::Look(Look::End) => self.add(NfaState::End(next)),
             HirKind::Look(_) => None,
             HirKind::Capture(capture) => self.build(&capture.sub, next),
             HirKind::Concat(parts) => parts
@@ -100,13 +106,13 @@ impl Nfa {
             HirKind::Alternation(ways) => {
                 let ways: Option<Vec<StateId>> =
                     ways.iter().map(|way| self.build(way, next)).collect();
-                self.add(State::Split(ways?))
+                self.add(NfaState::Split(ways?))
             }
             HirKind::Repetition(repetition) => {
                 let (sub, min) = (&repetition.sub, repetition.min);
                 let mut from = match repetition.max {
                     None => {
-                        let again = self.add(State::Split(vec![next]))?;
+                        let again = self.add(NfaState::Split(vec![next]))?;
                         let body = self.build(sub, again)?;
                         self.split(again, body);
                         again
@@ -116,7 +122,7 @@ impl Nfa {
                         let optional = max.saturating_sub(min);
                         (0..optional).try_fold(next, |rest, _| {
                             let body = self.build(sub, rest)?;
-                            self.add(State::Split(vec![next, body]))
+                            self.add(NfaState::Split(vec![next, body]))
                         })?
                     }
                 };

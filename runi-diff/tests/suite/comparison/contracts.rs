@@ -1,7 +1,7 @@
 //! Tests of contract comparisons: each rule with its files in `fixtures/rules`, and conditions in SQL.
 
 use crate::support::{engine, repository_path};
-use runi_diff::Change;
+use runi_diff::ItemChange;
 use runi_diff::contract::{LocatedContract, added, compare, compare_located, removed};
 use runi_lang::ast::ContractFile;
 use runi_lang::lower;
@@ -40,7 +40,7 @@ fn parse_fixture(id: &str, side: &str) -> ContractFile {
     file
 }
 
-fn changes(before: &ContractFile, after: &ContractFile) -> Vec<Change> {
+fn changes(before: &ContractFile, after: &ContractFile) -> Vec<ItemChange> {
     let mut found = Vec::new();
     for old in &before.contracts {
         let old = LocatedContract::new(old, "before.contract", &before.spans);
@@ -87,7 +87,7 @@ fn the_fixtures_of_each_rule_break_no_other_rule() {
             parse_fixture(rule.id, "after"),
         );
         let found = changes(&before, &after);
-        let own: Vec<&Change> = found
+        let own: Vec<&ItemChange> = found
             .iter()
             .filter(|change| change.rule.id == rule.id)
             .collect();
@@ -103,7 +103,7 @@ fn the_fixtures_of_each_rule_break_no_other_rule() {
             "{} has no location",
             rule.id
         );
-        let others: Vec<&Change> = found
+        let others: Vec<&ItemChange> = found
             .iter()
             .filter(|change| {
                 change.rule.id != rule.id && (change.consumer.breaks() || change.producer.breaks())

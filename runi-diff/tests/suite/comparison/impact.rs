@@ -2,7 +2,7 @@
 
 use crate::support::{assert_errors, engine, repository_path};
 use runi_diff::Hit;
-use runi_diff::impact::{ImpactIndex, Package};
+use runi_diff::impact::{ImpactIndex, WorkspacePlans};
 use runi_lang::workspace::{Report, Workspace};
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::sql::Influence;
@@ -364,8 +364,8 @@ fn copy(scenario: &str, from: &str, to: &str) -> Vec<Pipeline> {
     workspace.pipelines(engine().as_ref(), &[]).unwrap()
 }
 
-fn package(name: &str, directory: &str, pipelines: Vec<Pipeline>) -> Package {
-    Package {
+fn package(name: &str, directory: &str, pipelines: Vec<Pipeline>) -> WorkspacePlans {
+    WorkspacePlans {
         name: name.to_owned(),
         directory: directory.to_owned(),
         pipelines,

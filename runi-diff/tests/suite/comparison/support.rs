@@ -1,8 +1,8 @@
 //! Helpers to compare two versions of a small workspace.
 
 use crate::support::{check, engine, repository_path};
-use runi_diff::feature::{Features, compare};
-use runi_diff::{Change, CompareOptions, Diff, Request};
+use runi_diff::feature::{FeatureSet, compare};
+use runi_diff::{CompareOptions, Diff, ItemChange, Request};
 use runi_lang::ast::FeatureFile;
 use runi_lang::workspace::{Report, Workspace};
 use runi_model::ir::Pipeline;
@@ -153,13 +153,13 @@ impl Version {
         (Self::new(&workspace), report)
     }
 
-    fn features(&self) -> Features<'_> {
+    fn features(&self) -> FeatureSet<'_> {
         let files: Vec<(&str, &FeatureFile)> = self
             .files
             .iter()
             .map(|(path, file)| (path.as_str(), file.as_ref()))
             .collect();
-        Features::from_files(&files, &self.pipelines)
+        FeatureSet::from_files(&files, &self.pipelines)
     }
 
     pub(crate) fn without_plans(self) -> Self {
@@ -170,12 +170,12 @@ impl Version {
     }
 }
 
-pub(crate) fn changes(before: &Version, after: &Version) -> Vec<Change> {
+pub(crate) fn changes(before: &Version, after: &Version) -> Vec<ItemChange> {
     compare(&before.features(), &after.features(), &*engine())
 }
 
 /// The rule, item, part and message of each change.
-pub(crate) fn to_text(changes: &[Change]) -> Vec<String> {
+pub(crate) fn to_text(changes: &[ItemChange]) -> Vec<String> {
     changes
         .iter()
         .map(|change| {

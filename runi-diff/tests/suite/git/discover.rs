@@ -1,7 +1,7 @@
 //! Tests of how the repository of a workspace is found.
 
 use crate::git::test_repository::{TestRepository, changed, commit_side, scope};
-use runi_diff::git::{GitError, GitSide, Head, Repository};
+use runi_diff::git::{GitError, GitHead, GitSide, Repository};
 use runi_lang::workspace::FileTree;
 use std::fs;
 use std::path::Path;
@@ -104,7 +104,7 @@ fn a_linked_worktree_has_its_own_head_and_index() {
     fs::write(repo.path("linked/contracts/a.contract"), "Contract: B\n").unwrap();
     let linked = Repository::discover(&repo.path("linked")).unwrap();
     assert_eq!(linked.prefix(), "");
-    let Head::Branch { name, .. } = linked.head().unwrap() else {
+    let GitHead::Branch { name, .. } = linked.head().unwrap() else {
         panic!("a branch")
     };
     assert_eq!(name, "other");
@@ -202,7 +202,7 @@ fn head_is_a_branch_a_commit_or_unborn() {
     let unborn = repo.open();
     assert_eq!(
         unborn.head().unwrap(),
-        Head::Unborn {
+        GitHead::Unborn {
             branch: "main".to_owned()
         }
     );
@@ -212,7 +212,7 @@ fn head_is_a_branch_a_commit_or_unborn() {
     assert_eq!(unborn.default_branch().unwrap_err().code().id, "E0904");
     let first = repo.commit("first");
     let repository = repo.open();
-    let Head::Branch { name, commit } = repository.head().unwrap() else {
+    let GitHead::Branch { name, commit } = repository.head().unwrap() else {
         panic!("a branch")
     };
     assert_eq!(
@@ -224,7 +224,7 @@ fn head_is_a_branch_a_commit_or_unborn() {
         ("first", 1_750_000_060, 7_200)
     );
     repo.git(&["checkout", "--quiet", "--detach"]);
-    let Head::Detached(commit) = repo.open().head().unwrap() else {
+    let GitHead::Detached(commit) = repo.open().head().unwrap() else {
         panic!("detached")
     };
     assert_eq!(commit.id.to_string(), first);

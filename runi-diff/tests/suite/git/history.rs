@@ -2,9 +2,9 @@
 
 use crate::git::random_histories;
 use crate::git::test_repository::{TestRepository, scope};
-use runi_diff::git::{Log, Repository, Subject, TagVersion};
+use runi_diff::git::{CommitLog, Repository, Subject, TagVersion};
 
-fn commit_ids(log: Log) -> Vec<String> {
+fn commit_ids(log: CommitLog) -> Vec<String> {
     log.map(|entry| entry.unwrap().commit.id.to_string())
         .collect()
 }

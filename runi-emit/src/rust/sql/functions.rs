@@ -1,7 +1,7 @@
 //! The functions, aggregates and window functions that give Runi's answers in the crate.
 
-use super::{Scope, constant, is_float, is_time, number, typed};
-use crate::Expressed;
+use super::{DataFusionScope, constant, is_float, is_time, number, typed};
+use crate::EmitResult;
 use crate::translate::{PERIODS, bare, is_nested};
 use runi_engine::sql::resolved::{Aggregate, Scalar, SortKey};
 use runi_model::types::DataType;
@@ -21,20 +21,20 @@ pub(super) fn direction(key: &SortKey) -> &'static str {
     }
 }
 
-impl Scope<'_> {
+impl DataFusionScope<'_> {
     fn list(
         &self,
         args: &[Scalar],
-        each: impl Fn(&Self, &Scalar) -> Expressed<String>,
-    ) -> Expressed<String> {
+        each: impl Fn(&Self, &Scalar) -> EmitResult<String>,
+    ) -> EmitResult<String> {
         Ok(args
             .iter()
             .map(|arg| Ok(bare(&each(self, arg)?).to_owned()))
-            .collect::<Expressed<Vec<_>>>()?
+            .collect::<EmitResult<Vec<_>>>()?
             .join(", "))
     }
 
-    pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> Expressed<String> {
+    pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> EmitResult<String> {
         let refused = || {
             format!(
                 "the call `{name}({})`",
@@ -101,15 +101,15 @@ impl Scope<'_> {
         })
     }
 
-    pub(super) fn sort_keys(&self, keys: &[SortKey]) -> Expressed<String> {
+    pub(super) fn sort_keys(&self, keys: &[SortKey]) -> EmitResult<String> {
         Ok(keys
             .iter()
             .map(|key| Ok(format!("{}{}", self.key(&key.value)?, direction(key))))
-            .collect::<Expressed<Vec<_>>>()?
+            .collect::<EmitResult<Vec<_>>>()?
             .join(", "))
     }
 
-    pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> Expressed<String> {
+    pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> EmitResult<String> {
         let name = call.name.as_str();
         let refused = || format!("this call of `{name}`");
         let order = if call.order.is_empty() {

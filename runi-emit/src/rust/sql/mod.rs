@@ -9,7 +9,7 @@ pub(super) use select::query;
 
 use crate::dialect::second_digits;
 use crate::translate::{bare, case, chain, constant, is_float, is_nested, is_time, parts};
-use crate::{Expressed, quote};
+use crate::{EmitResult, quote};
 use runi_engine::sql::resolved::{Scalar, ScalarKind, resolve_expr};
 use runi_model::schema::Schema;
 use runi_model::sql::Bindings;
@@ -25,7 +25,7 @@ const HARMLESS: [&str; 6] = ["id", "name", "account", "year", "month", "day"];
 
 /// What an expression can read.
 #[derive(Clone, Copy)]
-struct Scope<'a> {
+struct DataFusionScope<'a> {
     /// The SQL of each column.
     columns: &'a [String],
     /// Those of the query around it.
@@ -41,7 +41,7 @@ pub(super) fn expression(
     schema: &Schema,
     bindings: &Bindings,
     wanted: Option<&DataType>,
-) -> Expressed<(String, DataType)> {
+) -> EmitResult<(String, DataType)> {
     let mut scalar = resolve_expr(sql, schema, bindings)?;
     if let Some(ty) = wanted {
         scalar = Scalar {
@@ -53,15 +53,15 @@ pub(super) fn expression(
     Ok((
         over(
             &scalar,
-            &schema.names().map(name).collect::<Expressed<Vec<_>>>()?,
+            &schema.names().map(name).collect::<EmitResult<Vec<_>>>()?,
         )?,
         scalar.ty,
     ))
 }
 
-pub(super) fn over(scalar: &Scalar, columns: &[String]) -> Expressed<String> {
+pub(super) fn over(scalar: &Scalar, columns: &[String]) -> EmitResult<String> {
     Ok(bare(
-        &Scope {
+        &DataFusionScope {
             columns,
             outer: &[],
             views: &[],
@@ -73,7 +73,7 @@ pub(super) fn over(scalar: &Scalar, columns: &[String]) -> Expressed<String> {
 }
 
 /// A name only gets quotes if it needs them.
-pub(super) fn name(name: &str) -> Expressed<String> {
+pub(super) fn name(name: &str) -> EmitResult<String> {
     if name.is_empty() || quote::one_line(name) != name {
         return Err(format!("the name {name:?}"));
     }
@@ -89,7 +89,7 @@ pub(super) fn name(name: &str) -> Expressed<String> {
     })
 }
 
-fn type_name(ty: &DataType) -> Expressed<String> {
+fn type_name(ty: &DataType) -> EmitResult<String> {
     Ok(match ty {
         DataType::Boolean => "boolean",
         DataType::Int8 => "tinyint",
@@ -120,7 +120,7 @@ fn type_name(ty: &DataType) -> Expressed<String> {
     .to_owned())
 }
 
-fn typed(sql: &str, ty: &DataType) -> Expressed<String> {
+fn typed(sql: &str, ty: &DataType) -> EmitResult<String> {
     if *ty == DataType::Time {
         return Ok(format!("arrow_cast({}, 'Time64(Microsecond)')", bare(sql)));
     }
@@ -128,7 +128,7 @@ fn typed(sql: &str, ty: &DataType) -> Expressed<String> {
 }
 
 /// `None` is null.
-pub(super) fn literal(text: Option<&str>, ty: &DataType) -> Expressed<String> {
+pub(super) fn literal(text: Option<&str>, ty: &DataType) -> EmitResult<String> {
     match text {
         None if *ty == DataType::Null => Ok("null".to_owned()),
         None => typed("null", ty),
@@ -156,8 +156,8 @@ fn number(text: &str) -> String {
     }
 }
 
-impl Scope<'_> {
-    fn scalar(&self, scalar: &Scalar) -> Expressed<String> {
+impl DataFusionScope<'_> {
+    fn scalar(&self, scalar: &Scalar) -> EmitResult<String> {
         let ty = &scalar.ty;
         super::code::data_type(ty)?;
         let sql = match &scalar.kind {
@@ -191,7 +191,7 @@ impl Scope<'_> {
         }
     }
 
-    fn cast(&self, prefix: &str, value: &Scalar, to: &DataType) -> Expressed<String> {
+    fn cast(&self, prefix: &str, value: &Scalar, to: &DataType) -> EmitResult<String> {
         let (sql, from) = (self.scalar(value)?, &value.ty);
         if from.is_equivalent(to) || from.is_textual() && to.is_textual() {
             return Ok(sql);
@@ -207,7 +207,7 @@ impl Scope<'_> {
     }
 
     /// A value that is compared with others. DataFusion has no consistent order for lists and structs.
-    fn compared(&self, scalar: &Scalar) -> Expressed<String> {
+    fn compared(&self, scalar: &Scalar) -> EmitResult<String> {
         if is_nested(&scalar.ty) {
             Err("a comparison of lists or structs".to_owned())
         } else {
@@ -216,7 +216,7 @@ impl Scope<'_> {
     }
 
     /// The right side of a comparison, where an exact number needs no cast.
-    fn operand(&self, scalar: &Scalar) -> Expressed<String> {
+    fn operand(&self, scalar: &Scalar) -> EmitResult<String> {
         match (constant(scalar), &scalar.ty) {
             (
                 Some(text),
@@ -230,7 +230,7 @@ impl Scope<'_> {
     }
 
     /// A key of a sort or of a window. Adding zero makes minus zero equal to zero.
-    fn key(&self, scalar: &Scalar) -> Expressed<String> {
+    fn key(&self, scalar: &Scalar) -> EmitResult<String> {
         let sql = self.compared(scalar)?;
         Ok(if is_float(&scalar.ty) {
             format!("({sql} + {})", typed("0", &scalar.ty)?)
@@ -239,7 +239,7 @@ impl Scope<'_> {
         })
     }
 
-    fn binary(&self, left: &Scalar, op: &str, right: &Scalar) -> Expressed<String> {
+    fn binary(&self, left: &Scalar, op: &str, right: &Scalar) -> EmitResult<String> {
         let right = match op {
             "=" | "!=" | "<" | "<=" | ">" | ">=" | "is distinct from" | "is not distinct from" => {
                 self.operand(right)?

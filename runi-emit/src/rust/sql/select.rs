@@ -1,27 +1,27 @@
 //! Writes `select`s. Operators share one `select` as long as they come in the order in which SQL applies its clauses.
 
 use super::functions::direction;
-use super::{Scope, name, parts, typed};
-use crate::Expressed;
+use super::{DataFusionScope, name, parts, typed};
+use crate::EmitResult;
 use crate::quote::indented;
-use crate::translate::{Clause, all_of, bare, chain, select_from};
+use crate::translate::{SelectClause, all_of, bare, chain, select_from};
 use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey};
 use runi_model::types::DataType;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 #[derive(Default)]
-struct Select {
+struct DataFusionSelect {
     /// The last clause that it has.
-    last: Clause,
+    last: SelectClause,
     columns: Vec<String>,
     distinct: bool,
     /// The tables, and all later clauses. Empty for one row without columns.
     from: String,
 }
 
-impl Select {
-    fn sql(&self, names: &[String]) -> Expressed<String> {
+impl DataFusionSelect {
+    fn sql(&self, names: &[String]) -> EmitResult<String> {
         let item = |(sql, own): (&String, &String)| {
             let own = name(own)?;
             let is_column = sql
@@ -38,11 +38,11 @@ impl Select {
             .iter()
             .zip(names)
             .map(item)
-            .collect::<Expressed<Vec<_>>>()?;
+            .collect::<EmitResult<Vec<_>>>()?;
         Ok(select_from(self.distinct, &items, &self.from))
     }
 
-    fn with(self, last: Clause, clause: &str) -> Self {
+    fn with(self, last: SelectClause, clause: &str) -> Self {
         Self {
             last,
             from: self.from + clause,
@@ -56,13 +56,13 @@ pub(crate) fn query(
     relation: &Relation,
     names: &[String],
     views: &[(String, String)],
-) -> Expressed<String> {
+) -> EmitResult<String> {
     // In a sub-query, DataFusion would take the alias of an outer table for a column with the same name.
     let columns = inputs(relation)
         .into_iter()
         .flat_map(|input| &input.columns)
         .map(|(name, _)| name.clone());
-    Scope {
+    DataFusionScope {
         columns: &[],
         outer: &[],
         views,
@@ -142,8 +142,8 @@ fn has_one_row(relation: &Relation) -> bool {
     }
 }
 
-impl Scope<'_> {
-    fn subquery(&self, relation: &Relation, outer: &[String]) -> Expressed<String> {
+impl DataFusionScope<'_> {
+    fn subquery(&self, relation: &Relation, outer: &[String]) -> EmitResult<String> {
         // DataFusion makes a join of it, which is wrong if it also groups or counts the rows.
         let counts = |input: &&Relation| {
             matches!(
@@ -158,7 +158,7 @@ impl Scope<'_> {
         };
         Ok(format!(
             "({})",
-            Scope { outer, ..*self }
+            DataFusionScope { outer, ..*self }
                 .select(relation)?
                 .sql(&unique_names(relation))?
                 .replace('\n', "\n    ")
@@ -166,7 +166,7 @@ impl Scope<'_> {
     }
 
     /// A sub-query as a value. It cannot read the outer row.
-    pub(super) fn single_value(&self, relation: &Relation) -> Expressed<String> {
+    pub(super) fn single_value(&self, relation: &Relation) -> EmitResult<String> {
         if has_one_row(relation) {
             self.subquery(relation, &[])
         } else {
@@ -175,24 +175,29 @@ impl Scope<'_> {
     }
 
     /// Each alias occurs once in a statement, so that none hides another.
-    fn table(&self, sql: &str, alias: &str, names: &[String]) -> Expressed<Select> {
+    fn table(&self, sql: &str, alias: &str, names: &[String]) -> EmitResult<DataFusionSelect> {
         let alias = name(&unique(alias, &mut self.aliases.borrow_mut()))?;
         let columns = names
             .iter()
             .map(|own| Ok(format!("{alias}.{}", name(own)?)))
-            .collect::<Expressed<_>>()?;
-        Ok(Select {
+            .collect::<EmitResult<_>>()?;
+        Ok(DataFusionSelect {
             columns,
             from: if sql == alias {
                 alias
             } else {
                 format!("{sql} as {alias}")
             },
-            ..Select::default()
+            ..DataFusionSelect::default()
         })
     }
 
-    fn nested(&self, select: &Select, relation: &Relation, alias: &str) -> Expressed<Select> {
+    fn nested(
+        &self,
+        select: &DataFusionSelect,
+        relation: &Relation,
+        alias: &str,
+    ) -> EmitResult<DataFusionSelect> {
         let names = unique_names(relation);
         self.table(
             &format!("(\n{}\n)", indented(&select.sql(&names)?)),
@@ -202,7 +207,7 @@ impl Scope<'_> {
     }
 
     /// A `select` with a table, and without clauses after `last`.
-    fn up_to(&self, relation: &Relation, last: Clause) -> Expressed<Select> {
+    fn up_to(&self, relation: &Relation, last: SelectClause) -> EmitResult<DataFusionSelect> {
         let select = self.select(relation)?;
         if select.last > last || select.from.is_empty() {
             self.nested(&select, relation, "sub")
@@ -211,7 +216,7 @@ impl Scope<'_> {
         }
     }
 
-    fn view(&self, relation: &Relation, called: &str, alias: &str) -> Expressed<Select> {
+    fn view(&self, relation: &Relation, called: &str, alias: &str) -> EmitResult<DataFusionSelect> {
         let (_, view) = self
             .views
             .iter()
@@ -228,16 +233,17 @@ impl Scope<'_> {
         )
     }
 
-    fn values(&self, columns: &[String], scalars: &[Scalar]) -> Expressed<Vec<String>> {
+    fn values(&self, columns: &[String], scalars: &[Scalar]) -> EmitResult<Vec<String>> {
         scalars
             .iter()
-            .map(|scalar| Scope { columns, ..*self }.scalar(scalar))
+            .map(|scalar| DataFusionScope { columns, ..*self }.scalar(scalar))
             .collect()
     }
 
     /// Only rows for which all conditions are true remain, so a null in a sub-query does no harm.
-    fn conditions(&self, columns: &[String], conditions: &[Scalar]) -> Expressed<String> {
-        let (scope, mut all, mut others) = (Scope { columns, ..*self }, Vec::new(), Vec::new());
+    fn conditions(&self, columns: &[String], conditions: &[Scalar]) -> EmitResult<String> {
+        let (scope, mut all, mut others) =
+            (DataFusionScope { columns, ..*self }, Vec::new(), Vec::new());
         for part in conditions
             .iter()
             .flat_map(|condition| parts(condition, "and"))
@@ -281,51 +287,51 @@ impl Scope<'_> {
         Ok(all_of(&all))
     }
 
-    fn select(&self, relation: &Relation) -> Expressed<Select> {
+    fn select(&self, relation: &Relation) -> EmitResult<DataFusionSelect> {
         Ok(match &relation.kind {
             RelationKind::View(name) => self.view(relation, name, name)?,
             RelationKind::Alias(input, alias) => match &input.kind {
                 RelationKind::View(name) => self.view(input, name, alias)?,
                 _ => self.nested(&self.select(input)?, relation, alias)?,
             },
-            RelationKind::Values(_) if relation.columns.is_empty() => Select::default(),
+            RelationKind::Values(_) if relation.columns.is_empty() => DataFusionSelect::default(),
             RelationKind::Values(rows) => {
                 let rows = rows.iter().map(|row| {
-                    Ok(Select {
+                    Ok(DataFusionSelect {
                         columns: self.values(&[], row)?,
-                        ..Select::default()
+                        ..DataFusionSelect::default()
                     })
                 });
-                self.union(&rows.collect::<Expressed<Vec<_>>>()?, relation)?
+                self.union(&rows.collect::<EmitResult<Vec<_>>>()?, relation)?
             }
             RelationKind::UnionAll(parts) => self.union(
                 &parts
                     .iter()
                     .map(|part| self.select(part))
-                    .collect::<Expressed<Vec<_>>>()?,
+                    .collect::<EmitResult<Vec<_>>>()?,
                 relation,
             )?,
             RelationKind::Project(input, values) => {
                 let select = if input.columns.is_empty() {
                     self.select(input)?
                 } else {
-                    self.up_to(input, Clause::Window)?
+                    self.up_to(input, SelectClause::Window)?
                 };
-                Select {
+                DataFusionSelect {
                     columns: self.values(&select.columns, values)?,
-                    last: Clause::Columns,
+                    last: SelectClause::Columns,
                     ..select
                 }
             }
             RelationKind::Filter(input, condition) => {
-                let mut select = self.up_to(input, Clause::Group)?;
-                if select.last == Clause::Where {
+                let mut select = self.up_to(input, SelectClause::Group)?;
+                if select.last == SelectClause::Where {
                     select = self.nested(&select, input, "sub")?;
                 }
-                let (last, word) = if select.last == Clause::Group {
-                    (Clause::Having, "having")
+                let (last, word) = if select.last == SelectClause::Group {
+                    (SelectClause::Having, "having")
                 } else {
-                    (Clause::Where, "where")
+                    (SelectClause::Where, "where")
                 };
                 let clause = format!(
                     "\n{word} {}",
@@ -335,18 +341,18 @@ impl Scope<'_> {
             }
             RelationKind::Group(input, keys, aggregates) => self.group(input, keys, aggregates)?,
             RelationKind::Window(input, functions) => {
-                let mut select = self.up_to(input, Clause::Having)?;
+                let mut select = self.up_to(input, SelectClause::Having)?;
                 let added = self.values(&select.columns, functions)?;
                 select.columns.extend(added);
-                select.with(Clause::Window, "")
+                select.with(SelectClause::Window, "")
             }
             RelationKind::Join(left, kind, right, conditions) => {
                 self.join(left, *kind, right, conditions)?
             }
-            RelationKind::Distinct(input) => Select {
-                last: Clause::Distinct,
+            RelationKind::Distinct(input) => DataFusionSelect {
+                last: SelectClause::Distinct,
                 distinct: true,
-                ..self.up_to(input, Clause::Columns)?
+                ..self.up_to(input, SelectClause::Columns)?
             },
             RelationKind::Sort(input, keys) => self.sort(input, keys)?,
             // DataFusion would drop the order below it.
@@ -360,19 +366,24 @@ impl Scope<'_> {
                 } else {
                     String::new()
                 };
-                self.up_to(input, Clause::Order)?
-                    .with(Clause::Limit, &(fetch + &skip))
+                self.up_to(input, SelectClause::Order)?
+                    .with(SelectClause::Limit, &(fetch + &skip))
             }
         })
     }
 
-    fn group(&self, input: &Relation, keys: &[Scalar], aggregates: &[Scalar]) -> Expressed<Select> {
+    fn group(
+        &self,
+        input: &Relation,
+        keys: &[Scalar],
+        aggregates: &[Scalar],
+    ) -> EmitResult<DataFusionSelect> {
         let is_ordered = |value: &&Scalar| matches!(&value.kind, ScalarKind::Aggregate(call) if !call.order.is_empty());
         if aggregates.iter().filter(is_ordered).count() > 1 {
             return Err("several aggregates with `order by`".to_owned());
         }
-        let select = self.up_to(input, Clause::Where)?;
-        let scope = Scope {
+        let select = self.up_to(input, SelectClause::Where)?;
+        let scope = DataFusionScope {
             columns: &select.columns,
             ..*self
         };
@@ -383,18 +394,18 @@ impl Scope<'_> {
             }
             _ => scope.scalar(key),
         };
-        let mut columns = keys.iter().map(key).collect::<Expressed<Vec<_>>>()?;
+        let mut columns = keys.iter().map(key).collect::<EmitResult<Vec<_>>>()?;
         let clause = if columns.is_empty() {
             String::new()
         } else {
             format!("\ngroup by {}", columns.join(", "))
         };
         columns.extend(self.values(&select.columns, aggregates)?);
-        Ok(Select { columns, ..select }.with(Clause::Group, &clause))
+        Ok(DataFusionSelect { columns, ..select }.with(SelectClause::Group, &clause))
     }
 
     /// Positions are safe from columns of the result that have the same name as one of the input.
-    fn sort(&self, input: &Relation, keys: &[SortKey]) -> Expressed<Select> {
+    fn sort(&self, input: &Relation, keys: &[SortKey]) -> EmitResult<DataFusionSelect> {
         let position = |(at, key): (usize, &SortKey)| match key.value.kind {
             ScalarKind::Column { depth: 0, index }
                 if at + 1 == keys.len() || !super::is_float(&key.value.ty) =>
@@ -409,7 +420,10 @@ impl Scope<'_> {
             .map(position)
             .collect::<Option<Vec<_>>>()
         {
-            Some(positions) => (self.up_to(input, Clause::Distinct)?, positions.join(", ")),
+            Some(positions) => (
+                self.up_to(input, SelectClause::Distinct)?,
+                positions.join(", "),
+            ),
             None if keys
                 .iter()
                 .any(|key| matches!(key.value.kind, ScalarKind::Literal(_))) =>
@@ -417,8 +431,8 @@ impl Scope<'_> {
                 return Err("a constant in `order by`".to_owned());
             }
             None => {
-                let select = self.up_to(input, Clause::Table)?;
-                let keys = Scope {
+                let select = self.up_to(input, SelectClause::Table)?;
+                let keys = DataFusionScope {
                     columns: &select.columns,
                     ..*self
                 }
@@ -426,15 +440,19 @@ impl Scope<'_> {
                 (select, keys)
             }
         };
-        Ok(select.with(Clause::Order, &format!("\norder by {keys}")))
+        Ok(select.with(SelectClause::Order, &format!("\norder by {keys}")))
     }
 
-    fn union(&self, parts: &[Select], relation: &Relation) -> Expressed<Select> {
+    fn union(
+        &self,
+        parts: &[DataFusionSelect],
+        relation: &Relation,
+    ) -> EmitResult<DataFusionSelect> {
         let names = unique_names(relation);
         let parts = parts
             .iter()
             .map(|part| Ok(format!("({})", part.sql(&names)?)))
-            .collect::<Expressed<Vec<_>>>()?;
+            .collect::<EmitResult<Vec<_>>>()?;
         self.table(
             &format!("(\n{}\n)", indented(&parts.join("\nunion all\n"))),
             "sub",
@@ -448,15 +466,15 @@ impl Scope<'_> {
         kind: JoinKind,
         right: &Relation,
         conditions: &[Scalar],
-    ) -> Expressed<Select> {
+    ) -> EmitResult<DataFusionSelect> {
         if matches!(kind, JoinKind::Left | JoinKind::Full) && has_constant(right)
             || matches!(kind, JoinKind::Right | JoinKind::Full) && has_constant(left)
         {
             return Err("an outer join with a sub-query that has a constant column; make it a step of its own".to_owned());
         }
         let (left, right) = (
-            self.up_to(left, Clause::Join)?,
-            self.up_to(right, Clause::Table)?,
+            self.up_to(left, SelectClause::Join)?,
+            self.up_to(right, SelectClause::Table)?,
         );
         let both = [left.columns.as_slice(), &right.columns].concat();
         let on = format!(" on {}", self.conditions(&both, conditions)?);
@@ -469,7 +487,9 @@ impl Scope<'_> {
             JoinKind::Semi => ("left semi ", on, left.columns.clone()),
             JoinKind::Anti => ("left anti ", on, left.columns.clone()),
         };
-        Ok(Select { columns, ..left }
-            .with(Clause::Join, &format!("\n{word}join {}{on}", right.from)))
+        Ok(DataFusionSelect { columns, ..left }.with(
+            SelectClause::Join,
+            &format!("\n{word}join {}{on}", right.from),
+        ))
     }
 }

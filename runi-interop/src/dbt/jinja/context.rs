@@ -1,8 +1,8 @@
 //! The names that dbt gives to a template: `ref`, `var`, `adapter`, packages and macros.
 
 use super::library::ENTRY;
-use super::values::{self, Relation, error};
-use super::{Session, lock};
+use super::values::{self, DbtRelation, error};
+use super::{JinjaSession, lock};
 use minijinja::value::{Enumerator, Object, ObjectRepr};
 use minijinja::{Error, State, Value};
 use runi_model::sql::quote_name;
@@ -33,31 +33,33 @@ pub(super) const FUNCTIONS: &[&str] = &[
 
 /// The global names of a template in a package.
 #[derive(Debug, Clone)]
-pub(super) struct Scope {
-    pub(super) session: Arc<Session>,
+pub(super) struct JinjaGlobals {
+    pub(super) session: Arc<JinjaSession>,
     pub(super) package: String,
 }
 
-impl Object for Scope {
+impl Object for JinjaGlobals {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let (name, library) = (key.as_str()?, &self.session.library);
         let named = |what| Some(self.named(what));
         match name {
-            _ if FUNCTIONS.contains(&name) => named(What::Function(name.to_owned())),
+            _ if FUNCTIONS.contains(&name) => named(CallableKind::Function(name.to_owned())),
             "execute" => Some(Value::from(true)),
             "project_name" => Some(Value::from(&library.project)),
-            "target" => Some(Value::from_object(Target(Arc::clone(&self.session)))),
+            "target" => Some(Value::from_object(JinjaTarget(Arc::clone(&self.session)))),
             "this" => {
                 let this = lock(&self.session.run).this;
                 self.relation(this)
             }
-            "adapter" | "exceptions" => named(What::Namespace(name.to_owned())),
+            "adapter" | "exceptions" => named(CallableKind::Namespace(name.to_owned())),
             _ => match [self.package.as_str(), &library.project, "dbt"]
                 .into_iter()
                 .find(|package| library.find(package, name).is_some())
             {
-                Some(package) => named(What::Macro(package.to_owned(), name.to_owned())),
-                None if library.has_package(name) => named(What::Namespace(name.to_owned())),
+                Some(package) => named(CallableKind::Macro(package.to_owned(), name.to_owned())),
+                None if library.has_package(name) => {
+                    named(CallableKind::Namespace(name.to_owned()))
+                }
                 None => None,
             },
         }
@@ -66,9 +68,9 @@ impl Object for Scope {
 
 /// Notes when a template depends on the target, because the rows of `dev` are often not those of production.
 #[derive(Debug)]
-struct Target(Arc<Session>);
+struct JinjaTarget(Arc<JinjaSession>);
 
-impl Object for Target {
+impl Object for JinjaTarget {
     fn enumerate(self: &Arc<Self>) -> Enumerator {
         Enumerator::Str(&["name", "type"])
     }
@@ -84,7 +86,7 @@ impl Object for Target {
 }
 
 #[derive(Debug)]
-enum What {
+enum CallableKind {
     Function(String),
     /// A package and a name.
     Macro(String, String),
@@ -92,17 +94,19 @@ enum What {
 }
 
 #[derive(Debug)]
-struct Named(Scope, What);
+struct JinjaCallable(JinjaGlobals, CallableKind);
 
-impl Object for Named {
+impl Object for JinjaCallable {
     fn repr(self: &Arc<Self>) -> ObjectRepr {
         ObjectRepr::Plain
     }
 
     fn call(self: &Arc<Self>, state: &mut State<'_, '_>, args: &[Value]) -> Result<Value, Error> {
         match &self.1 {
-            What::Function(name) | What::Namespace(name) => self.0.function(state, name, args),
-            What::Macro(package, name) => self.0.call_macro(state, package, name, args),
+            CallableKind::Function(name) | CallableKind::Namespace(name) => {
+                self.0.function(state, name, args)
+            }
+            CallableKind::Macro(package, name) => self.0.call_macro(state, package, name, args),
         }
     }
 
@@ -113,24 +117,26 @@ impl Object for Named {
         args: &[Value],
     ) -> Result<Value, Error> {
         match &self.1 {
-            What::Namespace(package) if self.0.session.library.has_package(package) => {
+            CallableKind::Namespace(package) if self.0.session.library.has_package(package) => {
                 self.0.call_macro(state, package, method, args)
             }
-            What::Function(name) | What::Namespace(name) | What::Macro(_, name) => {
+            CallableKind::Function(name)
+            | CallableKind::Namespace(name)
+            | CallableKind::Macro(_, name) => {
                 self.0.function(state, &format!("{name}.{method}"), args)
             }
         }
     }
 }
 
-impl Scope {
-    fn named(&self, what: What) -> Value {
-        Value::from_object(Named(self.clone(), what))
+impl JinjaGlobals {
+    fn named(&self, what: CallableKind) -> Value {
+        Value::from_object(JinjaCallable(self.clone(), what))
     }
 
     fn relation(&self, position: usize) -> Option<Value> {
         let (name, id) = self.session.resources.get(position).cloned()?;
-        Some(Value::from_object(Relation { position, name, id }))
+        Some(Value::from_object(DbtRelation { position, name, id }))
     }
 
     fn read(&self, position: Option<usize>, name: &str) -> Result<Value, Error> {
@@ -265,13 +271,13 @@ impl Scope {
         let found = candidates.find(|(package, name)| library.find(package, name).is_some());
         let (package, name) =
             found.ok_or_else(|| error(format!("`{package}` does not define `default__{name}`")))?;
-        Ok(self.named(What::Macro(package.to_owned(), name.clone())))
+        Ok(self.named(CallableKind::Macro(package.to_owned(), name.clone())))
     }
 
     fn columns(&self, relation: &Value) -> Result<Value, Error> {
         let schemas = lock(&self.session.schemas);
         let schema = relation
-            .downcast_object_ref::<Relation>()
+            .downcast_object_ref::<DbtRelation>()
             .and_then(|relation| schemas.get(&relation.position));
         let schema = schema.ok_or_else(|| error("the columns of the relation are not known"))?;
         Ok(schema
@@ -337,7 +343,7 @@ impl Scope {
     fn nested(
         &self,
         state: &State<'_, '_>,
-        work: impl FnOnce() -> Result<Outcome, Error>,
+        work: impl FnOnce() -> Result<RenderOutcome, Error>,
     ) -> Result<Value, Error> {
         let depth = lock(&self.session.run).depth;
         if depth >= MAX_DEPTH {
@@ -356,4 +362,4 @@ impl Scope {
 }
 
 /// The result of a template, and the fuel that it has used and left.
-type Outcome = (Result<Value, Error>, Option<(u64, u64)>);
+type RenderOutcome = (Result<Value, Error>, Option<(u64, u64)>);

@@ -2,7 +2,7 @@
 
 use super::context::FUNCTIONS;
 use crate::dbt::Dialect;
-use crate::dbt::report::Place;
+use crate::dbt::report::ProjectLocation;
 use regex::{Captures, Regex};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ const BUILT_IN: [(&str, &str); 3] = [
 ];
 
 #[derive(Debug, Clone)]
-pub(super) struct Macro {
+pub(super) struct JinjaMacro {
     /// Empty for a macro that is built in.
     pub(super) file: String,
     /// The number of lines above it.
@@ -27,17 +27,17 @@ pub(super) struct Macro {
 }
 
 #[derive(Debug, Clone)]
-pub(in crate::dbt) struct Library {
+pub(in crate::dbt) struct MacroLibrary {
     pub(super) project: String,
     pub(super) dialect: Dialect,
     pub(in crate::dbt) target: String,
     pub(super) docs: BTreeMap<String, String>,
     pub(in crate::dbt) variables: BTreeMap<String, serde_json::Value>,
     /// By package and name. Each macro is a template of its own, so a mistake in one affects only its callers.
-    packages: BTreeMap<String, BTreeMap<String, Macro>>,
+    packages: BTreeMap<String, BTreeMap<String, JinjaMacro>>,
 }
 
-impl Library {
+impl MacroLibrary {
     pub(in crate::dbt) fn new(project: &str, dialect: Dialect, target: String) -> Self {
         let (docs, variables, packages) = Default::default();
         let mut library = Self {
@@ -72,7 +72,7 @@ impl Library {
                 with_mutable_values(block.rest)
             );
             let macros = self.packages.entry(package.to_owned()).or_default();
-            macros.entry(name).or_insert(Macro {
+            macros.entry(name).or_insert(JinjaMacro {
                 file: file.to_owned(),
                 line: block.line,
                 template,
@@ -81,7 +81,7 @@ impl Library {
     }
 
     /// The macros of the project that dbt would call instead of something that is built in here.
-    pub(in crate::dbt) fn unused_overrides(&self) -> Vec<(&str, Place)> {
+    pub(in crate::dbt) fn unused_overrides(&self) -> Vec<(&str, ProjectLocation)> {
         let is_built_in = |name: &str| {
             BUILT_IN.iter().any(|(package, _)| {
                 self.find(package, name)
@@ -104,7 +104,12 @@ impl Library {
             .flatten()
             .filter(|(name, _)| is_unused(name.as_str()));
         macros
-            .map(|(name, found)| (name.as_str(), Place::new(&found.file, 1).below(found.line)))
+            .map(|(name, found)| {
+                (
+                    name.as_str(),
+                    ProjectLocation::new(&found.file, 1).below(found.line),
+                )
+            })
             .collect()
     }
 
@@ -112,7 +117,7 @@ impl Library {
         self.packages.contains_key(package)
     }
 
-    pub(super) fn find(&self, package: &str, name: &str) -> Option<&Macro> {
+    pub(super) fn find(&self, package: &str, name: &str) -> Option<&JinjaMacro> {
         self.packages.get(package)?.get(name)
     }
 
@@ -124,7 +129,7 @@ impl Library {
 }
 
 /// A block that only dbt's Jinja has, or a macro.
-pub(in crate::dbt) struct Block<'c> {
+pub(in crate::dbt) struct JinjaBlock<'c> {
     pub(in crate::dbt) kind: &'c str,
     pub(in crate::dbt) name: &'c str,
     /// The number of lines above it.
@@ -133,14 +138,14 @@ pub(in crate::dbt) struct Block<'c> {
     rest: &'c str,
 }
 
-impl Block<'_> {
+impl JinjaBlock<'_> {
     pub(in crate::dbt) fn body(&self) -> &str {
         let after_tag = self.rest.split_once("%}").map_or("", |(_, after)| after);
         after_tag.rsplit_once("{%").map_or("", |(body, _)| body)
     }
 }
 
-pub(in crate::dbt) fn blocks(code: &str) -> Vec<Block<'_>> {
+pub(in crate::dbt) fn blocks(code: &str) -> Vec<JinjaBlock<'_>> {
     static BLOCK: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let kinds = "macro|test|docs|snapshot";
         Regex::new(&format!(r"(?s)\{{#.*?#\}}|\{{%-?\s*({kinds})\s+([A-Za-z0-9_-]*[A-Za-z0-9_])(.*?\{{%-?\s*)end(?:{kinds})\s*-?%\}}")).ok()
@@ -153,7 +158,7 @@ pub(in crate::dbt) fn blocks(code: &str) -> Vec<Block<'_>> {
             let kind = found.get(1)?;
             line += code.get(counted..kind.start())?.matches('\n').count();
             counted = kind.start();
-            Some(Block {
+            Some(JinjaBlock {
                 kind: kind.as_str(),
                 name: found.get(2)?.as_str(),
                 line,

@@ -4,11 +4,11 @@ mod context;
 mod library;
 mod values;
 
-pub(super) use library::{Library, blocks};
+pub(super) use library::{MacroLibrary, blocks};
 
-use super::project::Project;
-use super::report::{Place, Refusal};
-use context::Scope;
+use super::project::DbtProject;
+use super::report::{ImportRejection, ProjectLocation};
+use context::JinjaGlobals;
 use minijinja::{AutoEscape, Environment, ErrorKind, UndefinedBehavior, Value};
 use runi_model::lock;
 use runi_model::schema::Schema;
@@ -23,7 +23,7 @@ const FUEL: u64 = 500_000;
 
 /// What a template has done, besides printing.
 #[derive(Debug, Default)]
-pub(super) struct Effects {
+pub(super) struct TemplateEffects {
     /// The positions of the resources that it has named.
     pub(super) reads: BTreeSet<usize>,
     pub(super) config: Vec<(String, serde_json::Value)>,
@@ -37,9 +37,9 @@ pub(super) struct Effects {
 
 /// The state of one rendering.
 #[derive(Debug, Default)]
-struct Run {
+struct RenderState {
     this: usize,
-    effects: Effects,
+    effects: TemplateEffects,
     /// The value of `return`, which leaves its macro as an error.
     returned: Option<Value>,
     depth: usize,
@@ -48,23 +48,23 @@ struct Run {
 }
 
 #[derive(Debug)]
-struct Session {
-    library: Library,
+struct JinjaSession {
+    library: MacroLibrary,
     by_name: BTreeMap<String, usize>,
     /// The name and the id of each resource.
     resources: Vec<(String, String)>,
     schemas: Mutex<BTreeMap<usize, Schema>>,
-    run: Mutex<Run>,
+    run: Mutex<RenderState>,
 }
 
-pub(super) struct Jinja {
+pub(super) struct JinjaRenderer {
     environment: Environment<'static>,
-    session: Arc<Session>,
+    session: Arc<JinjaSession>,
 }
 
-impl Jinja {
-    pub(super) fn new(project: &Project) -> Self {
-        let session = Arc::new(Session {
+impl JinjaRenderer {
+    pub(super) fn new(project: &DbtProject) -> Self {
+        let session = Arc::new(JinjaSession {
             library: project.library.clone(),
             by_name: project.by_name.clone(),
             resources: project
@@ -108,14 +108,14 @@ impl Jinja {
     pub(super) fn render(
         &self,
         this: usize,
-        place: &Place,
+        place: &ProjectLocation,
         template: &str,
-    ) -> (Result<String, Refusal>, Effects) {
-        *lock(&self.session.run) = Run {
+    ) -> (Result<String, ImportRejection>, TemplateEffects) {
+        *lock(&self.session.run) = RenderState {
             this,
-            ..Run::default()
+            ..RenderState::default()
         };
-        let scope = Scope {
+        let scope = JinjaGlobals {
             session: Arc::clone(&self.session),
             package: self.session.library.project.clone(),
         };
@@ -147,7 +147,7 @@ impl Jinja {
                 .failed_in
                 .map(|place| format!(" (in {place})"))
                 .unwrap_or_default();
-            Refusal::new(
+            ImportRejection::new(
                 &place.below(error.line().unwrap_or(1).saturating_sub(1)),
                 reason + &inside,
             )

@@ -14,13 +14,13 @@ pub(super) fn error(reason: impl Into<String>) -> Error {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Relation {
+pub(super) struct DbtRelation {
     pub(super) position: usize,
     pub(super) name: String,
     pub(super) id: String,
 }
 
-impl Object for Relation {
+impl Object for DbtRelation {
     fn repr(self: &Arc<Self>) -> ObjectRepr {
         ObjectRepr::Plain
     }
@@ -36,9 +36,9 @@ impl Object for Relation {
 }
 
 #[derive(Debug)]
-struct List(Mutex<Vec<Value>>);
+struct MutableList(Mutex<Vec<Value>>);
 
-impl Object for List {
+impl Object for MutableList {
     fn repr(self: &Arc<Self>) -> ObjectRepr {
         ObjectRepr::Seq
     }
@@ -73,9 +73,9 @@ impl Object for List {
 }
 
 #[derive(Debug)]
-struct Dictionary(Mutex<Value>);
+struct MutableDict(Mutex<Value>);
 
-impl Object for Dictionary {
+impl Object for MutableDict {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let entries = lock(&self.0).clone();
         entries
@@ -108,8 +108,8 @@ impl Object for Dictionary {
 pub(super) fn mutable(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     let value = copy(state, value, 0)?;
     Ok(match value.kind() {
-        ValueKind::Seq => Value::from_object(List(Mutex::new(value.try_iter()?.collect()))),
-        ValueKind::Map => Value::from_object(Dictionary(Mutex::new(value))),
+        ValueKind::Seq => Value::from_object(MutableList(Mutex::new(value.try_iter()?.collect()))),
+        ValueKind::Map => Value::from_object(MutableDict(Mutex::new(value))),
         _ => value,
     })
 }

@@ -1,7 +1,7 @@
 //! Rewrites the functions for dates and times, which each warehouse spells in its own way.
 
-use super::Remark;
-use super::expressions::{Rewriter, operand, text_of};
+use super::TranslationNote;
+use super::expressions::{ExpressionRewriter, operand, text_of};
 use crate::dbt::Dialect;
 use runi_model::types::DataType;
 use sqlparser::ast::Expr;
@@ -11,19 +11,21 @@ const UNITS: [&str; 8] = [
 ];
 
 /// The unit in `day`, `'days'` or `DAY`.
-fn unit(written: &str) -> Result<&'static str, Remark> {
+fn unit(written: &str) -> Result<&'static str, TranslationNote> {
     let name = written.trim_matches('\'').to_lowercase();
     let found = UNITS
         .into_iter()
         .find(|unit| *unit == name.trim_end_matches('s'));
-    found.ok_or_else(|| Remark::new(&name, format!("the import does not know the unit `{name}`")))
+    found.ok_or_else(|| {
+        TranslationNote::new(&name, format!("the import does not know the unit `{name}`"))
+    })
 }
 
 fn is_whole_days(unit: &str) -> bool {
     !matches!(unit, "hour" | "minute" | "second")
 }
 
-pub(super) fn interval(amount: &Expr, written: &str) -> Result<String, Remark> {
+pub(super) fn interval(amount: &Expr, written: &str) -> Result<String, TranslationNote> {
     let (factor, unit) = match unit(written)? {
         "quarter" => (3, "month"),
         unit => (1, unit),
@@ -39,12 +41,12 @@ pub(super) fn interval(amount: &Expr, written: &str) -> Result<String, Remark> {
     })
 }
 
-impl Rewriter<'_, '_> {
+impl ExpressionRewriter<'_, '_> {
     pub(super) fn date_function(
         &mut self,
         name: &str,
         args: &[Expr],
-    ) -> Result<Option<String>, Remark> {
+    ) -> Result<Option<String>, TranslationNote> {
         let is_bigquery = self.dialect == Dialect::BigQuery;
         let (family, action) = name.split_once('_').unwrap_or_default();
         let action = if matches!(family, "date" | "datetime" | "timestamp") {
@@ -83,7 +85,7 @@ impl Rewriter<'_, '_> {
                 format!("to_char({value}, {pattern})")
             }
             ("to_char" | "to_date" | "to_timestamp", _, [_, _]) => {
-                return Err(Remark::new(
+                return Err(TranslationNote::new(
                     name,
                     format!("`{name}` has other patterns in Runi, such as `%Y-%m-%d`"),
                 ));
@@ -186,7 +188,7 @@ impl Rewriter<'_, '_> {
         unit: &str,
         start: &Expr,
         end: &Expr,
-    ) -> Result<String, Remark> {
+    ) -> Result<String, TranslationNote> {
         let (from, to) = (self.as_timestamp(start), self.as_timestamp(end));
         let part =
             |unit: &str| format!("(date_part('{unit}', {to}) - date_part('{unit}', {from}))");
@@ -201,7 +203,7 @@ impl Rewriter<'_, '_> {
             "minute" => format!("(({} - {}) / 60)", seconds(&to), seconds(&from)),
             "second" => format!("({} - {})", seconds(&to), seconds(&from)),
             _ => {
-                return Err(Remark::new(
+                return Err(TranslationNote::new(
                     name,
                     "each warehouse counts weeks in another way; count the days instead",
                 ));
@@ -209,14 +211,21 @@ impl Rewriter<'_, '_> {
         })
     }
 
-    pub(super) fn extract(&mut self, written: &str, value: &Expr) -> Result<String, Remark> {
+    pub(super) fn extract(
+        &mut self,
+        written: &str,
+        value: &Expr,
+    ) -> Result<String, TranslationNote> {
         let written = written.trim_matches('\'').to_lowercase();
         let part = match (written.as_str(), self.dialect) {
             ("dayofweek", Dialect::BigQuery) => {
                 return Ok(format!("(date_part('dow', {value}) + 1)"));
             }
             ("week", Dialect::BigQuery) => {
-                return Err(Remark::new("week", "Runi numbers weeks like `isoweek`"));
+                return Err(TranslationNote::new(
+                    "week",
+                    "Runi numbers weeks like `isoweek`",
+                ));
             }
             ("isodow", _) => return Ok(format!("((date_part('dow', {value}) + 6) % 7 + 1)")),
             ("date", _) => return self.cast(false, value, "date"),

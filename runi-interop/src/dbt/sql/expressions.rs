@@ -1,9 +1,9 @@
 //! Rewrites operators and casts, from the inside out.
 
 use super::layout::literal;
-use super::queries::Translator;
+use super::queries::QueryTranslator;
 use super::types::data_type;
-use super::{MAX_BYTES, Remark, columns, too_large};
+use super::{MAX_BYTES, TranslationNote, columns, too_large};
 use crate::dbt::Dialect;
 use runi_model::schema::Schema;
 use runi_model::sql::quote_name;
@@ -18,7 +18,7 @@ const MAX_QUESTIONS: usize = 1000;
 
 /// What the expressions of a `select` can read.
 #[derive(Debug, Default)]
-pub(super) struct Scope {
+pub(super) struct RewriteScope {
     pub(super) tables: Vec<(String, Schema)>,
     /// Whether the columns of another table are unknown.
     pub(super) is_incomplete: bool,
@@ -85,14 +85,14 @@ pub(super) fn round_to_even(value: &Expr) -> String {
     )
 }
 
-impl Translator<'_> {
+impl QueryTranslator<'_> {
     /// Rewrites all expressions in a part of a query.
     pub(super) fn rewrite(
         &mut self,
         part: &mut impl VisitMut,
-        scope: &Scope,
-    ) -> Result<(), Remark> {
-        part.visit(&mut Rewriter {
+        scope: &RewriteScope,
+    ) -> Result<(), TranslationNote> {
+        part.visit(&mut ExpressionRewriter {
             dialect: self.dialect,
             translator: self,
             scope,
@@ -118,18 +118,18 @@ impl Translator<'_> {
     }
 }
 
-pub(super) struct Rewriter<'r, 't> {
+pub(super) struct ExpressionRewriter<'r, 't> {
     pub(super) dialect: Dialect,
-    pub(super) translator: &'r mut Translator<'t>,
-    scope: &'r Scope,
+    pub(super) translator: &'r mut QueryTranslator<'t>,
+    scope: &'r RewriteScope,
     /// The number of sub-queries around the visited part. They are translated with their own scope.
     depth: usize,
 }
 
-impl VisitorMut for Rewriter<'_, '_> {
-    type Break = Remark;
+impl VisitorMut for ExpressionRewriter<'_, '_> {
+    type Break = TranslationNote;
 
-    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Remark> {
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<TranslationNote> {
         self.depth += 1;
         if self.depth == 1 {
             self.translator
@@ -140,12 +140,12 @@ impl VisitorMut for Rewriter<'_, '_> {
         }
     }
 
-    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<Remark> {
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<TranslationNote> {
         self.depth -= 1;
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Remark> {
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<TranslationNote> {
         match if self.depth == 0 {
             self.expression(expr)
         } else {
@@ -164,9 +164,11 @@ impl VisitorMut for Rewriter<'_, '_> {
     }
 }
 
-impl Rewriter<'_, '_> {
+impl ExpressionRewriter<'_, '_> {
     pub(super) fn remark(&mut self, near: &str, reason: impl Into<String>) {
-        self.translator.remarks.push(Remark::new(near, reason));
+        self.translator
+            .remarks
+            .push(TranslationNote::new(near, reason));
     }
 
     pub(super) fn unverified(&mut self, near: &str) {
@@ -215,7 +217,7 @@ impl Rewriter<'_, '_> {
     }
 
     /// The SQL that replaces an expression whose parts are translated.
-    fn expression(&mut self, expr: &mut Expr) -> Result<Option<String>, Remark> {
+    fn expression(&mut self, expr: &mut Expr) -> Result<Option<String>, TranslationNote> {
         match expr {
             Expr::Identifier(name) => {
                 let is_column = self.scope.is_incomplete
@@ -310,7 +312,7 @@ impl Rewriter<'_, '_> {
     }
 
     /// Writes out the cast of a value that is joined to a text, if Runi would print it in another way.
-    pub(super) fn as_text(&mut self, expr: &mut Expr) -> Result<(), Remark> {
+    pub(super) fn as_text(&mut self, expr: &mut Expr) -> Result<(), TranslationNote> {
         if text_of(expr).is_none()
             && !matches!(
                 expr,
@@ -444,10 +446,10 @@ impl Rewriter<'_, '_> {
         may_fail: bool,
         expr: &Expr,
         name: &str,
-    ) -> Result<String, Remark> {
+    ) -> Result<String, TranslationNote> {
         let name = name.to_lowercase();
         let to = data_type(&name, self.dialect).ok_or_else(|| {
-            Remark::new(&name, format!("the import does not know the type `{name}`"))
+            TranslationNote::new(&name, format!("the import does not know the type `{name}`"))
         })?;
         let cast = if may_fail { "try_cast" } else { "cast" };
         let mut value = bare(expr);

@@ -1,7 +1,7 @@
 //! Rewrites calls of functions.
 
-use super::Remark;
-use super::expressions::{Rewriter, is_float, operand, raw, round_to_even};
+use super::TranslationNote;
+use super::expressions::{ExpressionRewriter, is_float, operand, raw, round_to_even};
 use crate::dbt::Dialect;
 use runi_model::types::DataType;
 use sqlparser::ast::{
@@ -32,8 +32,11 @@ const ALIASES: [(&str, &str); 13] = [
     ("mean", "avg"),
 ];
 
-impl Rewriter<'_, '_> {
-    pub(super) fn function(&mut self, function: &mut Function) -> Result<Option<String>, Remark> {
+impl ExpressionRewriter<'_, '_> {
+    pub(super) fn function(
+        &mut self,
+        function: &mut Function,
+    ) -> Result<Option<String>, TranslationNote> {
         let written = function.name.to_string();
         let mut name = ALIASES
             .iter()
@@ -122,7 +125,7 @@ impl Rewriter<'_, '_> {
         name
     }
 
-    fn scalar(&mut self, name: &str, args: &[Expr]) -> Result<Option<String>, Remark> {
+    fn scalar(&mut self, name: &str, args: &[Expr]) -> Result<Option<String>, TranslationNote> {
         let passes_null = matches!(self.dialect, Dialect::Snowflake | Dialect::BigQuery);
         let joined = |separator: &str| args.iter().map(operand).collect::<Vec<_>>().join(separator);
         Ok(Some(match (name, args) {

@@ -1,6 +1,6 @@
 //! The tokens of a query: their case and quotes before the translation, and the author's lines and comments after it.
 
-use super::Remark;
+use super::TranslationNote;
 use crate::dbt::Dialect;
 use crate::names::is_ascii_name;
 use crate::text::one_line;
@@ -139,13 +139,16 @@ fn with_depths(tokens: &[String]) -> Vec<(&str, isize)> {
 }
 
 /// Writes exactly the tokens of `printed`, with the line breaks and comments of the `original`.
-pub(super) fn arrange(original: &[TokenWithSpan], printed: &str) -> Result<String, Remark> {
+pub(super) fn arrange(
+    original: &[TokenWithSpan],
+    printed: &str,
+) -> Result<String, TranslationNote> {
     let tokens = Tokenizer::new(&GenericDialect {}, printed)
         .with_unescape(false)
         .tokenize();
     let (new, spaces) = split(
         tokens
-            .map_err(|error| Remark::new("", error.message))?
+            .map_err(|error| TranslationNote::new("", error.message))?
             .iter(),
     );
     // In a feature, these would begin a tag, a comment or a parameter.
@@ -153,7 +156,7 @@ pub(super) fn arrange(original: &[TokenWithSpan], printed: &str) -> Result<Strin
         .iter()
         .find(|text| text.starts_with(['@', '#', '$']) || text.contains(char::is_control))
     {
-        return Err(Remark::new(
+        return Err(TranslationNote::new(
             odd,
             format!("Runi's SQL does not have `{odd}`"),
         ));

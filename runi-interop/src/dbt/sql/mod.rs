@@ -1,7 +1,7 @@
 //! Translates a query of a warehouse to Runi's SQL.
 //!
 //! The same text often has another result: `7 / 2`, `cast(2.6 as int)`, `order by x desc`. So the translation asks the engine for the
-//! types of operands, and writes what has the same meaning. Where it is not sure, it leaves a [`Remark`].
+//! types of operands, and writes what has the same meaning. Where it is not sure, it leaves a [`TranslationNote`].
 
 mod dates;
 mod expressions;
@@ -27,13 +27,13 @@ use std::collections::BTreeMap;
 const MAX_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Remark {
+pub(super) struct TranslationNote {
     /// A part of the query, by which its line can be found.
     pub(super) near: String,
     pub(super) reason: String,
 }
 
-impl Remark {
+impl TranslationNote {
     fn new(near: impl Into<String>, reason: impl Into<String>) -> Self {
         Self {
             near: near.into(),
@@ -43,12 +43,12 @@ impl Remark {
 }
 
 #[derive(Debug)]
-pub(super) struct Translation {
+pub(super) struct TranslatedQuery {
     pub(super) sql: String,
     pub(super) schema: Schema,
     /// The ids of the resources that it reads, and their names in `sql`.
     pub(super) inputs: BTreeMap<String, String>,
-    pub(super) remarks: Vec<Remark>,
+    pub(super) remarks: Vec<TranslationNote>,
 }
 
 /// `relations` are the columns of the resources that the query may read, by id.
@@ -56,7 +56,7 @@ pub(super) fn translate(
     sql: &str,
     dialect: Dialect,
     relations: &BTreeMap<String, Schema>,
-) -> Result<Translation, Remark> {
+) -> Result<TranslatedQuery, TranslationNote> {
     if sql.len() > MAX_BYTES {
         return Err(too_large());
     }
@@ -77,7 +77,7 @@ pub(super) fn translate(
             .and_then(|line| sql.lines().nth(line))
             .unwrap_or_default()
             .trim();
-        Remark::new(
+        TranslationNote::new(
             near,
             format!(
                 "the SQL cannot be read as that of {}: {message}",
@@ -91,9 +91,9 @@ pub(super) fn translate(
         .parse_statements()
         .map_err(invalid)?;
     let [Statement::Query(query)] = statements.as_mut_slice() else {
-        return Err(Remark::new("", "it is not a single `select`"));
+        return Err(TranslationNote::new("", "it is not a single `select`"));
     };
-    let mut translator = queries::Translator::new(dialect, relations, query)?;
+    let mut translator = queries::QueryTranslator::new(dialect, relations, query)?;
     translator.query(query)?;
     let sql = layout::arrange(&tokens, &query.to_string())?;
     if sql
@@ -102,7 +102,7 @@ pub(super) fn translate(
     {
         let reason =
             format!("a text contains the name of a table, which is now `{RELATIONS}.NAME`");
-        translator.remarks.push(Remark::new("'{{", reason));
+        translator.remarks.push(TranslationNote::new("'{{", reason));
     }
     let schema = columns(&sql, &translator.views()).map_err(|error| {
         let near = match &error.kind {
@@ -119,12 +119,12 @@ pub(super) fn translate(
             .as_ref()
             .map(|help| format!("; {help}"))
             .unwrap_or_default();
-        Remark::new(
+        TranslationNote::new(
             near.unwrap_or_default(),
             format!("Runi's SQL refuses it: {}{help}", error.message),
         )
     })?;
-    Ok(Translation {
+    Ok(TranslatedQuery {
         sql,
         schema,
         inputs: translator.inputs,
@@ -132,8 +132,8 @@ pub(super) fn translate(
     })
 }
 
-fn too_large() -> Remark {
-    Remark::new(
+fn too_large() -> TranslationNote {
+    TranslationNote::new(
         "",
         "the query is too large to be translated; split the model",
     )

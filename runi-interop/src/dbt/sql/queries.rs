@@ -1,8 +1,8 @@
 //! Walks a query, and knows which tables and columns each part of it can see.
 
-use super::expressions::{Scope, bare, raw};
+use super::expressions::{RewriteScope, bare, raw};
 use super::layout::is_plain;
-use super::{Remark, columns, too_large};
+use super::{TranslationNote, columns, too_large};
 use crate::dbt::Dialect;
 use crate::dbt::jinja::RELATIONS;
 use runi_model::schema::Schema;
@@ -13,7 +13,7 @@ use sqlparser::ast::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-pub(super) struct Translator<'t> {
+pub(super) struct QueryTranslator<'t> {
     pub(super) dialect: Dialect,
     relations: &'t BTreeMap<String, Schema>,
     /// The names of all `with` queries, which would hide a source of the same name.
@@ -21,7 +21,7 @@ pub(super) struct Translator<'t> {
     /// The `with` queries that are visible, the innermost last. Their columns are unknown if they have errors.
     visible: Vec<(String, Option<Schema>)>,
     pub(super) inputs: BTreeMap<String, String>,
-    pub(super) remarks: Vec<Remark>,
+    pub(super) remarks: Vec<TranslationNote>,
     /// How often the engine was asked for the type of an expression.
     pub(super) questions: usize,
 }
@@ -30,9 +30,9 @@ pub(super) struct Translator<'t> {
 const MAX_DEPTH: usize = 500;
 
 /// Finds the names of all `with` queries, and stops at an expression that is too deep.
-struct Names(BTreeSet<String>, usize);
+struct CteNameCollector(BTreeSet<String>, usize);
 
-impl Visitor for Names {
+impl Visitor for CteNameCollector {
     type Break = ();
 
     fn pre_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
@@ -61,13 +61,13 @@ impl Visitor for Names {
     }
 }
 
-impl<'t> Translator<'t> {
+impl<'t> QueryTranslator<'t> {
     pub(super) fn new(
         dialect: Dialect,
         relations: &'t BTreeMap<String, Schema>,
         query: &Query,
-    ) -> Result<Self, Remark> {
-        let mut names = Names(BTreeSet::new(), 0);
+    ) -> Result<Self, TranslationNote> {
+        let mut names = CteNameCollector(BTreeSet::new(), 0);
         if query.visit(&mut names).is_break() {
             return Err(too_large());
         }
@@ -99,10 +99,10 @@ impl<'t> Translator<'t> {
             .collect()
     }
 
-    pub(super) fn query(&mut self, query: &mut Query) -> Result<(), Remark> {
+    pub(super) fn query(&mut self, query: &mut Query) -> Result<(), TranslationNote> {
         let outer = self.visible.len();
         if query.with.as_ref().is_some_and(|with| with.recursive) {
-            return Err(Remark::new(
+            return Err(TranslationNote::new(
                 "recursive",
                 "Runi's SQL does not have `with recursive`",
             ));
@@ -122,17 +122,17 @@ impl<'t> Translator<'t> {
                 self.place_nulls(keys);
             }
         }
-        self.rewrite(&mut query.limit_clause, &Scope::default())?;
+        self.rewrite(&mut query.limit_clause, &RewriteScope::default())?;
         self.visible.truncate(outer);
         Ok(())
     }
 
-    fn table_query(&mut self, query: &mut Query) -> Result<Option<Schema>, Remark> {
+    fn table_query(&mut self, query: &mut Query) -> Result<Option<Schema>, TranslationNote> {
         self.query(query)?;
         Ok(columns(&query.to_string(), &self.views()).ok())
     }
 
-    fn body(&mut self, body: &mut SetExpr) -> Result<Scope, Remark> {
+    fn body(&mut self, body: &mut SetExpr) -> Result<RewriteScope, TranslationNote> {
         match body {
             SetExpr::Select(select) => return self.select(select),
             SetExpr::Query(query) => self.query(query)?,
@@ -140,14 +140,14 @@ impl<'t> Translator<'t> {
                 self.body(left)?;
                 self.body(right)?;
             }
-            SetExpr::Values(values) => self.rewrite(values, &Scope::default())?,
-            _ => return Err(Remark::new("", "it is not a `select`")),
+            SetExpr::Values(values) => self.rewrite(values, &RewriteScope::default())?,
+            _ => return Err(TranslationNote::new("", "it is not a `select`")),
         }
-        Ok(Scope::default())
+        Ok(RewriteScope::default())
     }
 
-    fn select(&mut self, select: &mut Select) -> Result<Scope, Remark> {
-        let mut scope = Scope::default();
+    fn select(&mut self, select: &mut Select) -> Result<RewriteScope, TranslationNote> {
+        let mut scope = RewriteScope::default();
         for tables in &mut select.from {
             self.tables(tables, &mut scope)?;
         }
@@ -203,7 +203,11 @@ impl<'t> Translator<'t> {
         Ok(scope)
     }
 
-    fn tables(&mut self, tables: &mut TableWithJoins, scope: &mut Scope) -> Result<(), Remark> {
+    fn tables(
+        &mut self,
+        tables: &mut TableWithJoins,
+        scope: &mut RewriteScope,
+    ) -> Result<(), TranslationNote> {
         self.table(&mut tables.relation, scope)?;
         for join in &mut tables.joins {
             self.table(&mut join.relation, scope)?;
@@ -223,7 +227,11 @@ impl<'t> Translator<'t> {
         Ok(())
     }
 
-    fn table(&mut self, table: &mut TableFactor, scope: &mut Scope) -> Result<(), Remark> {
+    fn table(
+        &mut self,
+        table: &mut TableFactor,
+        scope: &mut RewriteScope,
+    ) -> Result<(), TranslationNote> {
         let (name, schema) = match table {
             TableFactor::Table {
                 name,
@@ -262,7 +270,7 @@ impl<'t> Translator<'t> {
                     .next()
                     .unwrap_or_default()
                     .replace(&format!("{RELATIONS}."), "");
-                return Err(Remark::new(
+                return Err(TranslationNote::new(
                     &start,
                     format!("Runi's SQL cannot read from `{start}(…)`"),
                 ));
@@ -280,7 +288,7 @@ impl<'t> Translator<'t> {
         &mut self,
         name: &mut ObjectName,
         alias: &mut Option<TableAlias>,
-    ) -> Result<(String, Option<Schema>), Remark> {
+    ) -> Result<(String, Option<Schema>), TranslationNote> {
         let parts: Vec<String> = name
             .0
             .iter()
@@ -295,7 +303,7 @@ impl<'t> Translator<'t> {
         let id = match parts.as_slice() {
             [schema, id] if schema == RELATIONS => id,
             _ => {
-                return Err(Remark::new(
+                return Err(TranslationNote::new(
                     name.to_string(),
                     format!("it reads the table `{name}` directly; name it with `source` or `ref`"),
                 ));
@@ -304,7 +312,7 @@ impl<'t> Translator<'t> {
         let schema = self
             .relations
             .get(id)
-            .ok_or_else(|| Remark::new("this", "it reads its own table"))?;
+            .ok_or_else(|| TranslationNote::new("this", "it reads its own table"))?;
         let mut view = id.clone();
         while !is_plain(&view)
             || self.taken.contains(&view)

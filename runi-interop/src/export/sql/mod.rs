@@ -10,7 +10,7 @@ use crate::compare;
 use crate::import;
 use crate::loss::Loss;
 use crate::names;
-use crate::sql::{self, Dialect};
+use crate::sql::{self, DdlDialect};
 use crate::text;
 use runi_model::contract::{Contract, Field, Key, ValueRange};
 use runi_model::types::DataType;
@@ -21,14 +21,14 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 /// Writes one table for each contract. Tables that others reference come first.
-pub(super) fn export(contracts: &[Contract], dialect: Dialect) -> ExportedText {
+pub(super) fn export(contracts: &[Contract], dialect: DdlDialect) -> ExportedText {
     let mut text = String::new();
     let mut written: BTreeSet<&str> = BTreeSet::new();
     for contract in ordered(contracts) {
         if !text.is_empty() {
             text.push('\n');
         }
-        Table {
+        TableDdl {
             contract,
             contracts,
             dialect,
@@ -42,7 +42,7 @@ pub(super) fn export(contracts: &[Contract], dialect: Dialect) -> ExportedText {
 }
 
 /// Imports the output again and reports all differences.
-fn losses(contracts: &[Contract], text: &str, dialect: Dialect) -> Vec<Loss> {
+fn losses(contracts: &[Contract], text: &str, dialect: DdlDialect) -> Vec<Loss> {
     let imported = match import::sql::import_text(text, dialect, Default::default()) {
         Ok(imported) => imported.contracts,
         Err(error) => {
@@ -89,7 +89,7 @@ fn ordered(contracts: &[Contract]) -> Vec<&Contract> {
 }
 
 /// Quotes a name if it is a keyword, or if the dialect would change its case.
-fn name(name: &str, dialect: Dialect) -> String {
+fn name(name: &str, dialect: DdlDialect) -> String {
     let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
         && name
             .bytes()
@@ -104,7 +104,7 @@ fn name(name: &str, dialect: Dialect) -> String {
     }
 }
 
-fn quoted(text: &str, dialect: Dialect) -> String {
+fn quoted(text: &str, dialect: DdlDialect) -> String {
     let quote = dialect.quote();
     format!(
         "{quote}{}{quote}",
@@ -112,15 +112,15 @@ fn quoted(text: &str, dialect: Dialect) -> String {
     )
 }
 
-struct Table<'a> {
+struct TableDdl<'a> {
     contract: &'a Contract,
     contracts: &'a [Contract],
-    dialect: Dialect,
+    dialect: DdlDialect,
     /// Contracts whose tables are already written.
     written: &'a BTreeSet<&'a str>,
 }
 
-impl Table<'_> {
+impl TableDdl<'_> {
     fn write(&self, text: &mut String) {
         let table = name(&names::snake_case(&self.contract.name), self.dialect);
         let mut lines: Vec<String> = self
@@ -140,12 +140,14 @@ impl Table<'_> {
         let doc = &self.contract.doc;
         let options = match self.dialect {
             _ if doc.is_empty() => String::new(),
-            Dialect::MySql | Dialect::Snowflake => format!(" COMMENT = {}", self.literal(doc)),
-            Dialect::Spark => format!(" COMMENT {}", self.literal(doc)),
-            Dialect::BigQuery => format!(" OPTIONS (description = {})", self.literal(doc)),
+            DdlDialect::MySql | DdlDialect::Snowflake => {
+                format!(" COMMENT = {}", self.literal(doc))
+            }
+            DdlDialect::Spark => format!(" COMMENT {}", self.literal(doc)),
+            DdlDialect::BigQuery => format!(" OPTIONS (description = {})", self.literal(doc)),
             _ => String::new(),
         };
-        if self.dialect == Dialect::Sqlite {
+        if self.dialect == DdlDialect::Sqlite {
             for line in doc.lines() {
                 let _ = writeln!(text, "-- {line}");
             }
@@ -157,7 +159,7 @@ impl Table<'_> {
         );
         if matches!(
             self.dialect,
-            Dialect::Generic | Dialect::Postgres | Dialect::DuckDb
+            DdlDialect::Generic | DdlDialect::Postgres | DdlDialect::DuckDb
         ) {
             if !doc.is_empty() {
                 let _ = writeln!(text, "COMMENT ON TABLE {table} IS {};", self.literal(doc));
@@ -253,8 +255,9 @@ impl Table<'_> {
                 .iter()
                 .any(|reference| reference.column == field.name);
         // MySQL requires a length for text columns in keys and references.
-        let key_type = (self.dialect == Dialect::MySql && is_key && field.ty == DataType::String)
-            .then(|| "VARCHAR(255)".to_owned());
+        let key_type =
+            (self.dialect == DdlDialect::MySql && is_key && field.ty == DataType::String)
+                .then(|| "VARCHAR(255)".to_owned());
         let type_limits_length = type_with_length.is_some();
         let ty = self
             .format_type(field)
@@ -262,7 +265,7 @@ impl Table<'_> {
             .or(key_type)
             .unwrap_or_else(|| types::of(&field.ty, self.dialect));
         // MySQL accepts the default of such a column only as an expression.
-        let unbounded = self.dialect == Dialect::MySql
+        let unbounded = self.dialect == DdlDialect::MySql
             && matches!(ty.as_str(), "LONGTEXT" | "LONGBLOB" | "JSON");
         let mut line = format!("{column} {ty}");
         if field.is_required() {
@@ -280,14 +283,14 @@ impl Table<'_> {
             };
         }
         if field.rules.unique.is_some()
-            && !matches!(self.dialect, Dialect::BigQuery | Dialect::Spark)
+            && !matches!(self.dialect, DdlDialect::BigQuery | DdlDialect::Spark)
         {
             line.push_str(" UNIQUE");
         }
         if self.dialect.has_checks() {
             if let (DataType::Enum(values), false) = (
                 &field.ty,
-                matches!(self.dialect, Dialect::MySql | Dialect::DuckDb),
+                matches!(self.dialect, DdlDialect::MySql | DdlDialect::DuckDb),
             ) {
                 let values: Vec<String> = values.iter().map(|value| self.literal(value)).collect();
                 let _ = write!(line, " CHECK ({column} IN ({}))", values.join(", "));
@@ -296,7 +299,7 @@ impl Table<'_> {
                 line.push_str(&self.bounds(&column, range, &field.ty));
             }
             if let Some(length) = &field.rules.length {
-                let function = if matches!(self.dialect, Dialect::MySql | Dialect::Generic) {
+                let function = if matches!(self.dialect, DdlDialect::MySql | DdlDialect::Generic) {
                     "CHAR_LENGTH"
                 } else {
                     "LENGTH"
@@ -315,10 +318,10 @@ impl Table<'_> {
         if !field.description.is_empty() {
             let text = self.literal(&field.description);
             match self.dialect {
-                Dialect::MySql | Dialect::Snowflake | Dialect::Spark => {
+                DdlDialect::MySql | DdlDialect::Snowflake | DdlDialect::Spark => {
                     let _ = write!(line, " COMMENT {text}");
                 }
-                Dialect::BigQuery => {
+                DdlDialect::BigQuery => {
                     let _ = write!(line, " OPTIONS (description = {text})");
                 }
                 _ => {}
@@ -333,12 +336,15 @@ impl Table<'_> {
             return None;
         };
         match (format.as_str(), self.dialect, &field.ty) {
-            ("uuid", Dialect::Postgres | Dialect::DuckDb, DataType::String) => {
+            ("uuid", DdlDialect::Postgres | DdlDialect::DuckDb, DataType::String) => {
                 Some("UUID".to_owned())
             }
             (
                 "json",
-                Dialect::Postgres | Dialect::MySql | Dialect::DuckDb | Dialect::BigQuery,
+                DdlDialect::Postgres
+                | DdlDialect::MySql
+                | DdlDialect::DuckDb
+                | DdlDialect::BigQuery,
                 DataType::String,
             ) => Some("JSON".to_owned()),
             _ => None,
@@ -349,12 +355,15 @@ impl Table<'_> {
     fn literal(&self, text: &str) -> String {
         match self.dialect {
             // In these dialects, a backslash starts an escape.
-            Dialect::MySql | Dialect::BigQuery | Dialect::Spark | Dialect::Snowflake => {
+            DdlDialect::MySql
+            | DdlDialect::BigQuery
+            | DdlDialect::Spark
+            | DdlDialect::Snowflake => {
                 runi_model::sql::literal(&text.replace('\\', "\\\\").replace('\n', "\\n"))
                     // For BigQuery and Spark, two quotes in a row separate two strings.
                     .replace(
                         "''",
-                        if matches!(self.dialect, Dialect::BigQuery | Dialect::Spark) {
+                        if matches!(self.dialect, DdlDialect::BigQuery | DdlDialect::Spark) {
                             "\\'"
                         } else {
                             "''"
@@ -436,8 +445,8 @@ impl Table<'_> {
             .collect();
         let kind = if key.primary { "PRIMARY KEY" } else { "UNIQUE" };
         match self.dialect {
-            Dialect::Spark => None,
-            Dialect::BigQuery if !key.primary => None,
+            DdlDialect::Spark => None,
+            DdlDialect::BigQuery if !key.primary => None,
             _ => Some(format!(
                 "{kind} ({}){}",
                 columns.join(", "),
@@ -447,7 +456,7 @@ impl Table<'_> {
     }
 
     fn not_enforced(&self) -> &'static str {
-        if self.dialect == Dialect::BigQuery {
+        if self.dialect == DdlDialect::BigQuery {
             " NOT ENFORCED"
         } else {
             ""
@@ -471,7 +480,7 @@ impl Table<'_> {
         });
         let above = reference.contract == self.contract.name
             || self.written.contains(reference.contract.as_str());
-        unique && above && !matches!(self.dialect, Dialect::Spark)
+        unique && above && !matches!(self.dialect, DdlDialect::Spark)
     }
 
     /// A rule as a `check` constraint; `None` if dialects could interpret it differently.
@@ -479,7 +488,7 @@ impl Table<'_> {
         if !self.dialect.has_checks() {
             return None;
         }
-        let mut expr = Parser::new(Dialect::Generic.grammar())
+        let mut expr = Parser::new(DdlDialect::Generic.grammar())
             .try_with_sql(sql)
             .ok()?
             .parse_expr()

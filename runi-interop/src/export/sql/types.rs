@@ -1,12 +1,12 @@
 //! The column types of each SQL dialect.
 
-use crate::sql::Dialect;
+use crate::sql::DdlDialect;
 use runi_model::sql::literal;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The type of a column. Nested types that the dialect does not have become JSON or text.
-pub(super) fn of(ty: &DataType, dialect: Dialect) -> String {
-    use Dialect::{BigQuery, DuckDb, Generic, MySql, Postgres, Snowflake, Spark, Sqlite};
+pub(super) fn of(ty: &DataType, dialect: DdlDialect) -> String {
+    use DdlDialect::{BigQuery, DuckDb, Generic, MySql, Postgres, Snowflake, Spark, Sqlite};
     let word = |word: &str| word.to_owned();
     if dialect == BigQuery {
         return bigquery(ty);
@@ -120,29 +120,29 @@ pub(super) fn of(ty: &DataType, dialect: Dialect) -> String {
     }
 }
 
-fn text(dialect: Dialect) -> String {
+fn text(dialect: DdlDialect) -> String {
     match dialect {
-        Dialect::MySql => "LONGTEXT",
-        Dialect::Snowflake | Dialect::DuckDb => "VARCHAR",
-        Dialect::Spark | Dialect::BigQuery => "STRING",
+        DdlDialect::MySql => "LONGTEXT",
+        DdlDialect::Snowflake | DdlDialect::DuckDb => "VARCHAR",
+        DdlDialect::Spark | DdlDialect::BigQuery => "STRING",
         _ => "TEXT",
     }
     .to_owned()
 }
 
 /// A text type with a maximum length; `None` if the dialect does not enforce one.
-pub(super) fn sized_text(length: u64, dialect: Dialect) -> Option<String> {
+pub(super) fn sized_text(length: u64, dialect: DdlDialect) -> Option<String> {
     match dialect {
-        Dialect::Generic | Dialect::Postgres | Dialect::Snowflake => {
+        DdlDialect::Generic | DdlDialect::Postgres | DdlDialect::Snowflake => {
             Some(format!("VARCHAR({length})"))
         }
-        Dialect::MySql if length <= 16_383 => Some(format!("VARCHAR({length})")),
-        Dialect::BigQuery => Some(format!("STRING({length})")),
+        DdlDialect::MySql if length <= 16_383 => Some(format!("VARCHAR({length})")),
+        DdlDialect::BigQuery => Some(format!("STRING({length})")),
         _ => None,
     }
 }
 
-fn timestamp(unit: TimeUnit, zoned: bool, dialect: Dialect) -> String {
+fn timestamp(unit: TimeUnit, zoned: bool, dialect: DdlDialect) -> String {
     let digits = match unit {
         TimeUnit::Second => 0,
         TimeUnit::Millisecond => 3,
@@ -150,27 +150,27 @@ fn timestamp(unit: TimeUnit, zoned: bool, dialect: Dialect) -> String {
         TimeUnit::Nanosecond => 9,
     };
     match (dialect, zoned) {
-        (Dialect::Postgres, false) if digits == 6 => "TIMESTAMP".to_owned(),
-        (Dialect::Postgres, true) if digits == 6 => "TIMESTAMPTZ".to_owned(),
+        (DdlDialect::Postgres, false) if digits == 6 => "TIMESTAMP".to_owned(),
+        (DdlDialect::Postgres, true) if digits == 6 => "TIMESTAMPTZ".to_owned(),
         // PostgreSQL and MySQL store at most microseconds.
-        (Dialect::Postgres, false) => format!("TIMESTAMP({})", digits.min(6)),
-        (Dialect::Postgres, true) => format!("TIMESTAMPTZ({})", digits.min(6)),
-        (Dialect::MySql, false) => format!("DATETIME({})", digits.min(6)),
-        (Dialect::MySql, true) => format!("TIMESTAMP({})", digits.min(6)),
-        (Dialect::Snowflake, false) => format!("TIMESTAMP_NTZ({digits})"),
-        (Dialect::Snowflake, true) => format!("TIMESTAMP_TZ({digits})"),
+        (DdlDialect::Postgres, false) => format!("TIMESTAMP({})", digits.min(6)),
+        (DdlDialect::Postgres, true) => format!("TIMESTAMPTZ({})", digits.min(6)),
+        (DdlDialect::MySql, false) => format!("DATETIME({})", digits.min(6)),
+        (DdlDialect::MySql, true) => format!("TIMESTAMP({})", digits.min(6)),
+        (DdlDialect::Snowflake, false) => format!("TIMESTAMP_NTZ({digits})"),
+        (DdlDialect::Snowflake, true) => format!("TIMESTAMP_TZ({digits})"),
         // SQLite does not allow the keyword `with` in a type.
-        (Dialect::Sqlite, true) if digits != 6 => format!("TIMESTAMPTZ({digits})"),
-        (Dialect::DuckDb | Dialect::Sqlite, true) => "TIMESTAMPTZ".to_owned(),
-        (Dialect::DuckDb, false) => match unit {
+        (DdlDialect::Sqlite, true) if digits != 6 => format!("TIMESTAMPTZ({digits})"),
+        (DdlDialect::DuckDb | DdlDialect::Sqlite, true) => "TIMESTAMPTZ".to_owned(),
+        (DdlDialect::DuckDb, false) => match unit {
             TimeUnit::Second => "TIMESTAMP_S",
             TimeUnit::Millisecond => "TIMESTAMP_MS",
             TimeUnit::Microsecond => "TIMESTAMP",
             TimeUnit::Nanosecond => "TIMESTAMP_NS",
         }
         .to_owned(),
-        (Dialect::Spark, false) => "TIMESTAMP_NTZ".to_owned(),
-        (Dialect::Spark, true) => "TIMESTAMP".to_owned(),
+        (DdlDialect::Spark, false) => "TIMESTAMP_NTZ".to_owned(),
+        (DdlDialect::Spark, true) => "TIMESTAMP".to_owned(),
         (_, false) if digits == 6 => "TIMESTAMP".to_owned(),
         (_, true) if digits == 6 => "TIMESTAMP WITH TIME ZONE".to_owned(),
         (_, false) => format!("TIMESTAMP({digits})"),
@@ -207,7 +207,11 @@ fn bigquery(ty: &DataType) -> String {
             let parts: Vec<String> = parts
                 .iter()
                 .map(|(name, ty)| {
-                    format!("{} {}", super::name(name, Dialect::BigQuery), bigquery(ty))
+                    format!(
+                        "{} {}",
+                        super::name(name, DdlDialect::BigQuery),
+                        bigquery(ty)
+                    )
                 })
                 .collect();
             format!("STRUCT<{}>", parts.join(", "))
@@ -217,6 +221,6 @@ fn bigquery(ty: &DataType) -> String {
             bigquery(key),
             bigquery(value)
         ),
-        _ => text(Dialect::BigQuery),
+        _ => text(DdlDialect::BigQuery),
     }
 }

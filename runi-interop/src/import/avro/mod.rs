@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 use std::collections::HashMap;
 
 const FORMAT: &str = "Avro";
-type Object = Map<String, Value>;
+type AvroObject = Map<String, Value>;
 /// Used for keys that every valid schema has.
 static NOTHING: Value = Value::Null;
 
@@ -94,22 +94,22 @@ fn protocol_types(schema: Value) -> Value {
 }
 
 /// Imports one field of a record that has no `runi:*` attributes yet.
-pub(crate) fn field_without_attributes(field: &Object) -> Option<Field> {
+pub(crate) fn field_without_attributes(field: &AvroObject) -> Option<Field> {
     let mut reader = AvroReader::default();
     reader.define(field.get("type")?, "");
     reader.field(field, "", "").ok().map(|(field, _)| field)
 }
 
-fn has_type(object: &Object, kind: &str) -> bool {
+fn has_type(object: &AvroObject, kind: &str) -> bool {
     matches!(object.get("type"), Some(Value::String(ty)) if ty == kind)
 }
 
-fn text<'v>(object: &'v Object, key: &str) -> Option<&'v str> {
+fn text<'v>(object: &'v AvroObject, key: &str) -> Option<&'v str> {
     object.get(key).and_then(Value::as_str)
 }
 
 /// The full name of a definition, and the namespace for names inside it.
-fn full_name(object: &Object, around: &str) -> Option<(String, String)> {
+fn full_name(object: &AvroObject, around: &str) -> Option<(String, String)> {
     let name = text(object, "name")?;
     if let Some((space, _)) = name.rsplit_once('.') {
         return Some((name.to_owned(), space.to_owned()));
@@ -128,7 +128,7 @@ fn full_name(object: &Object, around: &str) -> Option<(String, String)> {
 #[derive(Default)]
 struct AvroReader<'v> {
     /// Definitions by full name, each with the namespace inside it.
-    named: HashMap<String, (&'v Object, String)>,
+    named: HashMap<String, (&'v AvroObject, String)>,
     losses: Vec<Loss>,
     /// The full names of the enclosing records, to detect recursion.
     open: Vec<String>,
@@ -180,7 +180,7 @@ impl<'v> AvroReader<'v> {
         self.losses.push(Loss::new(at, message));
     }
 
-    fn contract(&mut self, record: &'v Object) -> Result<Contract, ImportError> {
+    fn contract(&mut self, record: &'v AvroObject) -> Result<Contract, ImportError> {
         let (full, space) = full_name(record, "").unwrap_or_default();
         let name = names::contract_name(&full);
         let mut contract = Contract::new(&name);
@@ -246,7 +246,7 @@ impl<'v> AvroReader<'v> {
     /// A field and its aliases.
     fn field(
         &mut self,
-        object: &'v Object,
+        object: &'v AvroObject,
         space: &str,
         record: &str,
     ) -> Result<(Field, Vec<String>), ImportError> {

@@ -1,6 +1,6 @@
 //! Converts Avro types: unions, named types and logical types.
 
-use super::{AvroReader, FORMAT, NOTHING, Object, full_name, text};
+use super::{AvroObject, AvroReader, FORMAT, NOTHING, full_name, text};
 use crate::error::ImportError;
 use crate::import::{FieldType, MAX_DEPTH, MAX_FIELDS};
 use runi_model::types::{DataType, TimeUnit};
@@ -109,7 +109,7 @@ impl<'v> AvroReader<'v> {
 
     fn complex_type(
         &mut self,
-        object: &'v Object,
+        object: &'v AvroObject,
         kind: &str,
         space: &str,
         at: &str,
@@ -203,7 +203,7 @@ impl<'v> AvroReader<'v> {
         }
     }
 
-    fn report_unknown_attributes(&mut self, object: &Object, known: &[&str], at: &str) {
+    fn report_unknown_attributes(&mut self, object: &AvroObject, known: &[&str], at: &str) {
         const ALWAYS: &[&str] = &["type", "name", "namespace"];
         for key in object
             .keys()
@@ -215,7 +215,7 @@ impl<'v> AvroReader<'v> {
 
     fn record(
         &mut self,
-        object: &'v Object,
+        object: &'v AvroObject,
         around: &str,
         at: &str,
     ) -> Result<FieldType, ImportError> {
@@ -264,7 +264,7 @@ impl<'v> AvroReader<'v> {
 
     fn logical(
         &mut self,
-        object: &Object,
+        object: &AvroObject,
         kind: &str,
         logical: &str,
         at: &str,

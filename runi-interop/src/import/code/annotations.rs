@@ -11,13 +11,13 @@ use runi_model::types::DataType;
 
 /// One tag or attribute of a field or a type.
 #[derive(Debug, Clone)]
-pub(in crate::import) struct Annotation {
-    pub(in crate::import) meaning: Meaning,
+pub(in crate::import) struct CodeAnnotation {
+    pub(in crate::import) meaning: AnnotationKind,
     pub(in crate::import) range: TextRange,
 }
 
 #[derive(Debug, Clone)]
-pub(in crate::import) enum Meaning {
+pub(in crate::import) enum AnnotationKind {
     /// A field's tag, as a contract writes it: `@pii(email)`.
     Tag(String),
     /// A tag that follows from something else, such as a validator. An explicit tag takes precedence.
@@ -39,14 +39,14 @@ pub(in crate::import) enum Meaning {
     /// A value that is not allowed.
     Not(String),
     /// A bound for a number, or for the length of a text.
-    Bound(Bound),
+    Bound(AnnotationBound),
     /// Something that contracts cannot express, with the message for the loss.
     Loss(String),
 }
 
 /// A bound. Its meaning depends on the type of the field.
 #[derive(Debug, Clone)]
-pub(in crate::import) struct Bound {
+pub(in crate::import) struct AnnotationBound {
     pub(in crate::import) lower: bool,
     pub(in crate::import) exclusive: bool,
     pub(in crate::import) value: String,
@@ -67,14 +67,14 @@ pub(super) fn parse_field(
     path: &str,
     column: &str,
     ty: DataType,
-    annotations: &[Annotation],
+    annotations: &[CodeAnnotation],
     problems: &mut Vec<Diagnostic>,
 ) -> Field {
     let mut text = String::from("Contract: C\n  f string");
     let explicit: Vec<&str> = annotations
         .iter()
         .filter_map(|annotation| {
-            if let Meaning::Tag(tag) = &annotation.meaning {
+            if let AnnotationKind::Tag(tag) = &annotation.meaning {
                 Some(tag_name(tag))
             } else {
                 None
@@ -82,11 +82,13 @@ pub(super) fn parse_field(
         })
         .collect();
     let mut pieces = Vec::new();
-    for Annotation { meaning, range } in annotations {
+    for CodeAnnotation { meaning, range } in annotations {
         let tag = match meaning {
-            Meaning::Tag(tag) => Some(tag.clone()),
-            Meaning::Implied(tag) => (!explicit.contains(&tag_name(tag))).then(|| tag.clone()),
-            Meaning::Default(value) => {
+            AnnotationKind::Tag(tag) => Some(tag.clone()),
+            AnnotationKind::Implied(tag) => {
+                (!explicit.contains(&tag_name(tag))).then(|| tag.clone())
+            }
+            AnnotationKind::Default(value) => {
                 default_argument(&ty, value).map(|value| format!("@default({value})"))
             }
             _ => None,
@@ -126,13 +128,13 @@ fn default_argument(ty: &DataType, value: &str) -> Option<String> {
 pub(super) fn parse_contract_tags(
     path: &str,
     name: &str,
-    annotations: &[Annotation],
+    annotations: &[CodeAnnotation],
     problems: &mut Vec<Diagnostic>,
 ) -> Contract {
     let mut text = String::from("Contract: C\n");
     let mut pieces = Vec::new();
-    for Annotation { meaning, range } in annotations {
-        if let Meaning::Contract(tag) = meaning {
+    for CodeAnnotation { meaning, range } in annotations {
+        if let AnnotationKind::Contract(tag) = meaning {
             text.push_str("  ");
             pieces.push((text.len(), *range));
             text.push_str(tag);

@@ -1,6 +1,6 @@
 //! Converts bounds and lists of values once the type of the field is known: to a `@range` or `@length`, an enum or a rule.
 
-use super::annotations::{Annotation, Bound, Meaning};
+use super::annotations::{AnnotationBound, AnnotationKind, CodeAnnotation};
 use runi_lang::syntax::write;
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::interop::foreign_value;
@@ -44,18 +44,18 @@ pub(super) fn convert_conditions(
     path: &str,
     name: &str,
     ty: &mut DataType,
-    annotations: &mut Vec<Annotation>,
+    annotations: &mut Vec<CodeAnnotation>,
     problems: &mut Vec<Diagnostic>,
 ) {
-    let mut bounds: Vec<(Bound, Annotation)> = Vec::new();
+    let mut bounds: Vec<(AnnotationBound, CodeAnnotation)> = Vec::new();
     let mut kept = Vec::new();
     for mut annotation in annotations.drain(..) {
         match annotation.meaning.clone() {
-            Meaning::Bound(bound) => {
+            AnnotationKind::Bound(bound) => {
                 bounds.push((bound, annotation));
                 continue;
             }
-            Meaning::Enum(values) => match &*ty {
+            AnnotationKind::Enum(values) => match &*ty {
                 DataType::String | DataType::Enum(_) if !values.is_empty() => {
                     *ty = DataType::Enum(values);
                     continue;
@@ -82,7 +82,7 @@ pub(super) fn convert_conditions(
                     continue;
                 }
             },
-            Meaning::Not(value) => {
+            AnnotationKind::Not(value) => {
                 let text = literal(ty, &value);
                 annotation.meaning = rule(
                     &format!("{name} is not {value}"),
@@ -97,13 +97,13 @@ pub(super) fn convert_conditions(
     merge_bounds(path, name, ty, bounds, annotations, problems);
 }
 
-fn rule(title: &str, sql: &str) -> Meaning {
+fn rule(title: &str, sql: &str) -> AnnotationKind {
     // A rule must fit on one line.
     match write::text(&write::words(title)) {
         Some(title) if !sql.contains(['\n', '\r', '\0', '#']) => {
-            Meaning::Contract(format!("@rule {title}: {sql}"))
+            AnnotationKind::Contract(format!("@rule {title}: {sql}"))
         }
-        _ => Meaning::Loss(format!(
+        _ => AnnotationKind::Loss(format!(
             "the condition `{sql}` is dropped: it cannot be written as a rule"
         )),
     }
@@ -125,23 +125,23 @@ fn is_valid_value(ty: &DataType, value: &str) -> bool {
 }
 
 /// The value of a bound, whether it is exclusive, and where it comes from.
-type Limit = (String, bool, Annotation);
+type AnnotatedLimit = (String, bool, CodeAnnotation);
 
 /// Merges the bounds of a field into one `@range` or `@length`.
 fn merge_bounds(
     path: &str,
     name: &str,
     ty: &DataType,
-    bounds: Vec<(Bound, Annotation)>,
-    annotations: &mut Vec<Annotation>,
+    bounds: Vec<(AnnotationBound, CodeAnnotation)>,
+    annotations: &mut Vec<CodeAnnotation>,
     problems: &mut Vec<Diagnostic>,
 ) {
     // The bounds of a text limit its length.
     let is_length = ty.is_textual();
     let bound_type = if is_length { &DataType::UInt64 } else { ty };
-    let (mut min, mut max): (Option<Limit>, Option<Limit>) = (None, None);
+    let (mut min, mut max): (Option<AnnotatedLimit>, Option<AnnotatedLimit>) = (None, None);
     for (
-        Bound {
+        AnnotationBound {
             lower,
             mut exclusive,
             mut value,
@@ -154,8 +154,8 @@ fn merge_bounds(
             ty,
             DataType::List(_) | DataType::Map(..) | DataType::Binary | DataType::Struct(_)
         ) {
-            annotations.push(Annotation {
-                meaning: Meaning::Loss(format!(
+            annotations.push(CodeAnnotation {
+                meaning: AnnotationKind::Loss(format!(
                     "`{word}={value}` is dropped: contracts cannot limit the number of items"
                 )),
                 ..origin
@@ -188,8 +188,8 @@ fn merge_bounds(
             Some((first, ..)) if *first == value => {}
             Some((first, ..)) => {
                 let loss = format!("`{word}={value}` is dropped: the bound is already `{first}`");
-                annotations.push(Annotation {
-                    meaning: Meaning::Loss(loss),
+                annotations.push(CodeAnnotation {
+                    meaning: AnnotationKind::Loss(loss),
                     ..origin
                 });
             }
@@ -213,7 +213,7 @@ fn merge_bounds(
         };
         if let Some((value, _, origin)) = exclusive_bound {
             let sql = format!("{} {sign} {}", column(name), literal(ty, &value));
-            annotations.push(Annotation {
+            annotations.push(CodeAnnotation {
                 meaning: rule(&format!("{name} {sign} {value}"), &sql),
                 ..origin
             });
@@ -233,8 +233,8 @@ fn merge_bounds(
     }
     if !args.is_empty() {
         let tag = if is_length { "length" } else { "range" };
-        annotations.push(Annotation {
-            meaning: Meaning::Implied(format!("@{tag}({})", args.join(", "))),
+        annotations.push(CodeAnnotation {
+            meaning: AnnotationKind::Implied(format!("@{tag}({})", args.join(", "))),
             ..origin
         });
     }

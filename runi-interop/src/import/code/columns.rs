@@ -1,18 +1,18 @@
 //! Converts the members of a struct to columns, including nested types and tags.
 
-use super::annotations::{self, Annotation, Meaning, tag_name};
-use super::members::Candidate;
-use super::resolve::Resolver;
-use super::{DeclKind, Member, SourceType, bounds};
+use super::annotations::{self, AnnotationKind, CodeAnnotation, tag_name};
+use super::members::CandidateMember;
+use super::resolve::TypeResolver;
+use super::{DeclKind, SourceType, StructMember, bounds};
 use crate::import::MAX_DEPTH;
 use runi_lang::syntax::write;
 use runi_model::contract::{Field, FieldRules, Sensitivity};
 use runi_model::types::DataType;
 
 /// A column, and all tags of its member.
-pub(super) struct Column {
+pub(super) struct AnnotatedColumn {
     pub(super) field: Field,
-    pub(super) annotations: Vec<Annotation>,
+    pub(super) annotations: Vec<CodeAnnotation>,
     /// See [`ResolvedType::has_required_parts`].
     pub(super) has_required_parts: bool,
 }
@@ -21,7 +21,7 @@ pub(super) struct Column {
 struct ResolvedType {
     ty: DataType,
     optional: bool,
-    meanings: Vec<Meaning>,
+    meanings: Vec<AnnotationKind>,
     /// The sensitivity of nested fields, which moves up to the column.
     nested_sensitivity: Sensitivity,
     /// Whether a nested field is required, which contracts cannot express.
@@ -40,13 +40,13 @@ impl ResolvedType {
     }
 }
 
-impl<'a> Resolver<'a> {
+impl<'a> TypeResolver<'a> {
     pub(super) fn resolve_column(
         &mut self,
-        candidate: &Candidate<'a>,
+        candidate: &CandidateMember<'a>,
         stack: &mut Vec<&'a str>,
-    ) -> Option<Column> {
-        let Candidate {
+    ) -> Option<AnnotatedColumn> {
+        let CandidateMember {
             member,
             at,
             optional,
@@ -54,7 +54,7 @@ impl<'a> Resolver<'a> {
         } = candidate;
         let mut annotations = member.annotations.clone();
         let written_type = annotations.iter().find_map(|annotation| {
-            if let Meaning::Type(words) = &annotation.meaning {
+            if let AnnotationKind::Type(words) = &annotation.meaning {
                 Some((words.clone(), annotation.range))
             } else {
                 None
@@ -69,7 +69,7 @@ impl<'a> Resolver<'a> {
             )),
             None => self.resolve_type(at, member, &member.source_type, stack, *depth)?,
         };
-        annotations.extend(resolved.meanings.drain(..).map(|meaning| Annotation {
+        annotations.extend(resolved.meanings.drain(..).map(|meaning| CodeAnnotation {
             meaning,
             range: member.range,
         }));
@@ -89,11 +89,11 @@ impl<'a> Resolver<'a> {
         );
         let mut required = !(*optional || resolved.optional);
         field.description = write::words(&member.doc);
-        for Annotation { meaning, range } in &annotations {
+        for CodeAnnotation { meaning, range } in &annotations {
             match meaning {
-                Meaning::Description(text) => field.description = write::words(text),
-                Meaning::Required(says) => required = *says,
-                Meaning::Loss(why) => self.add_loss(at, *range, why.clone()),
+                AnnotationKind::Description(text) => field.description = write::words(text),
+                AnnotationKind::Required(says) => required = *says,
+                AnnotationKind::Loss(why) => self.add_loss(at, *range, why.clone()),
                 _ => {}
             }
         }
@@ -101,7 +101,7 @@ impl<'a> Resolver<'a> {
             field.rules.required = Some(None);
         }
         merge_sensitivity(&mut field.sensitivity, &resolved.nested_sensitivity);
-        Some(Column {
+        Some(AnnotatedColumn {
             field,
             annotations,
             has_required_parts: resolved.has_required_parts,
@@ -111,7 +111,7 @@ impl<'a> Resolver<'a> {
     fn resolve_type(
         &mut self,
         at: &str,
-        member: &Member,
+        member: &StructMember,
         source_type: &'a SourceType,
         stack: &mut Vec<&'a str>,
         depth: usize,
@@ -126,11 +126,11 @@ impl<'a> Resolver<'a> {
         Some(match source_type {
             SourceType::Known(ty) => ResolvedType::of(ty.clone()),
             SourceType::WithFormat(format) => ResolvedType {
-                meanings: vec![Meaning::Implied(format!("@format({format})"))],
+                meanings: vec![AnnotationKind::Implied(format!("@format({format})"))],
                 ..ResolvedType::of(DataType::String)
             },
             SourceType::WithUnit(unit) => ResolvedType {
-                meanings: vec![Meaning::Implied(format!("@unit({unit})"))],
+                meanings: vec![AnnotationKind::Implied(format!("@unit({unit})"))],
                 ..ResolvedType::of(DataType::Int64)
             },
             SourceType::Optional(source_type) => ResolvedType {
@@ -212,9 +212,15 @@ impl<'a> Resolver<'a> {
     }
 
     /// Reports the tags of nested values, which keep only their type.
-    fn add_tag_losses(&mut self, at: &str, member: &Member, meanings: &[Meaning], what: &str) {
+    fn add_tag_losses(
+        &mut self,
+        at: &str,
+        member: &StructMember,
+        meanings: &[AnnotationKind],
+        what: &str,
+    ) {
         for meaning in meanings {
-            if let Meaning::Implied(tag) | Meaning::Tag(tag) = meaning {
+            if let AnnotationKind::Implied(tag) | AnnotationKind::Tag(tag) = meaning {
                 self.add_loss(
                     at,
                     member.range,
@@ -227,8 +233,8 @@ impl<'a> Resolver<'a> {
     fn resolve_struct(
         &mut self,
         at: &str,
-        member: &Member,
-        members: &'a [Member],
+        member: &StructMember,
+        members: &'a [StructMember],
         stack: &mut Vec<&'a str>,
         depth: usize,
     ) -> Option<ResolvedType> {
@@ -238,7 +244,7 @@ impl<'a> Resolver<'a> {
         let mut parts = Vec::new();
         for mut candidate in self.resolve_name_conflicts(found) {
             candidate.depth = depth + 1;
-            let Some(Column {
+            let Some(AnnotatedColumn {
                 field,
                 annotations,
                 has_required_parts,
@@ -256,8 +262,8 @@ impl<'a> Resolver<'a> {
                 annotations
                     .iter()
                     .filter_map(|annotation| match &annotation.meaning {
-                        Meaning::Contract(tag) => Some(format!("`@{}`", tag_name(tag))),
-                        Meaning::Key => Some("`@key`".to_owned()),
+                        AnnotationKind::Contract(tag) => Some(format!("`@{}`", tag_name(tag))),
+                        AnnotationKind::Key => Some("`@key`".to_owned()),
                         _ => None,
                     }),
             );

@@ -1,6 +1,6 @@
 //! The keywords of `runi:"…"` in Go and `#[runi(…)]` in Rust: all tags of the language, and a few that only sources have.
 
-use super::annotations::Meaning;
+use super::annotations::AnnotationKind;
 use runi_lang::syntax::write;
 
 #[derive(Debug, Clone)]
@@ -38,10 +38,10 @@ impl KeywordValue {
 }
 
 /// Keywords of a field that become tags of the contract.
-fn column_reference(column: &str, word: &str, value: &KeywordValue) -> Option<Meaning> {
+fn column_reference(column: &str, word: &str, value: &KeywordValue) -> Option<AnnotationKind> {
     let column = write::argument(column)?;
     let value = value.single()?;
-    Some(Meaning::Contract(match word {
+    Some(AnnotationKind::Contract(match word {
         "references" => format!("@references({column}, {value})"),
         "renamed_from" => match value.split_once(',') {
             Some((from, rest)) => format!("@renamed_from({from}, to={column},{rest})"),
@@ -53,47 +53,51 @@ fn column_reference(column: &str, word: &str, value: &KeywordValue) -> Option<Me
 }
 
 /// Converts a keyword of a field.
-pub(in crate::import) fn field_keyword(column: &str, word: &str, value: &KeywordValue) -> Meaning {
+pub(in crate::import) fn field_keyword(
+    column: &str,
+    word: &str,
+    value: &KeywordValue,
+) -> AnnotationKind {
     let meaning = match (word, value) {
-        ("key", KeywordValue::None) => Some(Meaning::Key),
-        ("nullable" | "optional", KeywordValue::None) => Some(Meaning::Required(false)),
-        ("type" | "ty", KeywordValue::Text(words)) => Some(Meaning::Type(words.clone())),
+        ("key", KeywordValue::None) => Some(AnnotationKind::Key),
+        ("nullable" | "optional", KeywordValue::None) => Some(AnnotationKind::Required(false)),
+        ("type" | "ty", KeywordValue::Text(words)) => Some(AnnotationKind::Type(words.clone())),
         ("desc" | "description", KeywordValue::Text(text)) => {
-            Some(Meaning::Description(text.clone()))
+            Some(AnnotationKind::Description(text.clone()))
         }
-        ("default", KeywordValue::Text(text)) => Some(Meaning::Default(text.clone())),
-        ("enum" | "values", KeywordValue::Text(values)) => Some(Meaning::Enum(
+        ("default", KeywordValue::Text(text)) => Some(AnnotationKind::Default(text.clone())),
+        ("enum" | "values", KeywordValue::Text(values)) => Some(AnnotationKind::Enum(
             values
                 .split(',')
                 .map(|value| value.trim().to_owned())
                 .collect(),
         )),
-        ("id", KeywordValue::Text(_)) => Some(Meaning::Loss(
+        ("id", KeywordValue::Text(_)) => Some(AnnotationKind::Loss(
             "the field number is dropped: contracts identify fields by name".to_owned(),
         )),
         ("matches", KeywordValue::Text(pattern)) => {
-            write::text(pattern).map(|pattern| Meaning::Tag(format!("@matches({pattern})")))
+            write::text(pattern).map(|pattern| AnnotationKind::Tag(format!("@matches({pattern})")))
         }
         ("pii", KeywordValue::Text(text)) if text == "true" => {
-            Some(Meaning::Tag("@pii(personal)".to_owned()))
+            Some(AnnotationKind::Tag("@pii(personal)".to_owned()))
         }
-        ("pii", KeywordValue::None) => Some(Meaning::Tag("@pii(personal)".to_owned())),
+        ("pii", KeywordValue::None) => Some(AnnotationKind::Tag("@pii(personal)".to_owned())),
         ("class", value) => value
             .single()
-            .map(|level| Meaning::Tag(format!("@classification({level})"))),
+            .map(|level| AnnotationKind::Tag(format!("@classification({level})"))),
         ("references" | "renamed_from" | "freshness", value) => {
             column_reference(column, word, value)
         }
         ("access", value) => value
             .list()
-            .map(|roles| Meaning::Tag(format!("@access({roles})"))),
+            .map(|roles| AnnotationKind::Tag(format!("@access({roles})"))),
         _ => None,
     };
-    meaning.unwrap_or_else(|| Meaning::Tag(as_tag(word, value)))
+    meaning.unwrap_or_else(|| AnnotationKind::Tag(as_tag(word, value)))
 }
 
 /// Converts a keyword of a type.
-pub(in crate::import) fn contract_keyword(word: &str, value: &KeywordValue) -> Meaning {
+pub(in crate::import) fn contract_keyword(word: &str, value: &KeywordValue) -> AnnotationKind {
     let takes_list = matches!(
         word,
         "compliance" | "key" | "unique" | "reserved" | "references" | "compatibility"
@@ -104,16 +108,16 @@ pub(in crate::import) fn contract_keyword(word: &str, value: &KeywordValue) -> M
         word
     };
     match (word, value) {
-        ("name", KeywordValue::Text(name)) => Meaning::Name(name.clone()),
+        ("name", KeywordValue::Text(name)) => AnnotationKind::Name(name.clone()),
         ("rule", KeywordValue::Text(sql)) => {
-            Meaning::Contract(format!("@rule {}", write::words(sql)))
+            AnnotationKind::Contract(format!("@rule {}", write::words(sql)))
         }
-        _ if takes_list => Meaning::Contract(
+        _ if takes_list => AnnotationKind::Contract(
             value
                 .list()
                 .map_or_else(|| as_tag(word, value), |list| format!("@{word}({list})")),
         ),
-        _ => Meaning::Contract(as_tag(word, value)),
+        _ => AnnotationKind::Contract(as_tag(word, value)),
     }
 }
 

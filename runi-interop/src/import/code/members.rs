@@ -1,15 +1,15 @@
 //! Collects the members of a struct that become columns. Flattened members are replaced by their own members.
 
-use super::resolve::Resolver;
-use super::{Decl, DeclKind, Member, SourceType};
+use super::resolve::TypeResolver;
+use super::{DeclKind, SourceType, StructMember, TypeDecl};
 use crate::import::{MAX_DEPTH, MAX_FIELDS};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::interop::endless_type;
 use std::collections::BTreeMap;
 
 /// A member that can become a column.
-pub(super) struct Candidate<'a> {
-    pub(super) member: &'a Member,
+pub(super) struct CandidateMember<'a> {
+    pub(super) member: &'a StructMember,
     /// `Struct.field`.
     pub(super) at: String,
     pub(super) optional: bool,
@@ -17,16 +17,16 @@ pub(super) struct Candidate<'a> {
     pub(super) depth: usize,
 }
 
-impl<'a> Resolver<'a> {
+impl<'a> TypeResolver<'a> {
     /// Collects the members of a struct, and replaces flattened members by their own.
     pub(super) fn collect_members(
         &mut self,
         at: &str,
-        members: &'a [Member],
+        members: &'a [StructMember],
         optional: bool,
         depth: usize,
         stack: &mut Vec<&'a str>,
-        out: &mut Vec<Candidate<'a>>,
+        out: &mut Vec<CandidateMember<'a>>,
     ) {
         for member in members {
             self.parts += 1;
@@ -36,7 +36,7 @@ impl<'a> Resolver<'a> {
             }
             let here = format!("{at}.{}", member.name);
             if !member.flatten {
-                out.push(Candidate {
+                out.push(CandidateMember {
                     member,
                     at: here,
                     optional: optional || member.optional,
@@ -48,7 +48,7 @@ impl<'a> Resolver<'a> {
             let optional = optional || missing || member.optional;
             match source_type {
                 SourceType::Named(name) => match self.names.get(name.as_str()).copied() {
-                    Some(Decl {
+                    Some(TypeDecl {
                         kind: DeclKind::Struct(inner),
                         name,
                         ..
@@ -58,7 +58,7 @@ impl<'a> Resolver<'a> {
                             stack.pop();
                         }
                     }
-                    Some(_) => out.push(Candidate {
+                    Some(_) => out.push(CandidateMember {
                         member,
                         at: here,
                         optional,
@@ -89,7 +89,7 @@ impl<'a> Resolver<'a> {
                 SourceType::Unsupported(why) => {
                     self.add_loss(&here, member.range, format!("the field is left out: {why}"))
                 }
-                _ => out.push(Candidate {
+                _ => out.push(CandidateMember {
                     member,
                     at: here,
                     optional,
@@ -109,7 +109,7 @@ impl<'a> Resolver<'a> {
                     source_type = inner;
                 }
                 SourceType::Named(name) => match self.names.get(name.as_str()).copied() {
-                    Some(Decl {
+                    Some(TypeDecl {
                         kind: DeclKind::Alias(inner),
                         ..
                     }) => source_type = inner,
@@ -125,7 +125,7 @@ impl<'a> Resolver<'a> {
     pub(super) fn enter_type(
         &mut self,
         name: &'a str,
-        member: &Member,
+        member: &StructMember,
         stack: &mut Vec<&'a str>,
     ) -> bool {
         if stack.contains(&name) {
@@ -155,8 +155,8 @@ impl<'a> Resolver<'a> {
     /// remain, all are left out.
     pub(super) fn resolve_name_conflicts(
         &mut self,
-        candidates: Vec<Candidate<'a>>,
-    ) -> Vec<Candidate<'a>> {
+        candidates: Vec<CandidateMember<'a>>,
+    ) -> Vec<CandidateMember<'a>> {
         let mut best: BTreeMap<&str, (usize, bool, usize)> = BTreeMap::new();
         for candidate in &candidates {
             let rank = (candidate.depth, !candidate.member.renamed);

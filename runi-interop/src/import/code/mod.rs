@@ -1,6 +1,6 @@
 //! The common part of the Go and Rust imports: named types, their members, tags and attributes.
 //!
-//! The reader of each language converts a file to [`Decl`]s, and [`resolve`] converts these to contracts.
+//! The reader of each language converts a file to [`TypeDecl`]s, and [`resolve`] converts these to contracts.
 
 mod annotations;
 mod bounds;
@@ -11,7 +11,7 @@ mod resolve;
 mod select;
 mod serialized;
 
-pub(super) use annotations::{Annotation, Bound, Meaning};
+pub(super) use annotations::{AnnotationBound, AnnotationKind, CodeAnnotation};
 pub(super) use keywords::{KeywordValue, contract_keyword, field_keyword};
 pub(super) use resolve::resolve;
 pub(super) use serialized::replace_serialized_type;
@@ -22,17 +22,17 @@ use runi_model::types::{DataType, TimeUnit};
 
 /// The declarations of a source file.
 #[derive(Debug, Default)]
-pub(super) struct Source {
+pub(super) struct SourceDeclarations {
     /// In the order of the file.
-    pub(super) decls: Vec<Decl>,
+    pub(super) decls: Vec<TypeDecl>,
     /// The members of anonymous structs.
-    pub(super) inline: Vec<Vec<Member>>,
+    pub(super) inline: Vec<Vec<StructMember>>,
     pub(super) losses: Vec<Loss>,
     pub(super) problems: Vec<Diagnostic>,
 }
 
 #[derive(Debug)]
-pub(super) struct Decl {
+pub(super) struct TypeDecl {
     pub(super) name: String,
     /// The name of its contract, if the source sets one.
     pub(super) contract: Option<String>,
@@ -40,13 +40,13 @@ pub(super) struct Decl {
     pub(super) range: TextRange,
     pub(super) doc: String,
     /// Tags for the contract.
-    pub(super) annotations: Vec<Annotation>,
+    pub(super) annotations: Vec<CodeAnnotation>,
     pub(super) kind: DeclKind,
     /// Whether it belongs to another file of the package. Such a type can be used, but does not become a contract.
     pub(super) is_from_other_file: bool,
 }
 
-impl Decl {
+impl TypeDecl {
     /// Whether the declaration uses a named type.
     pub(super) fn uses(&self, name: &str) -> bool {
         match &self.kind {
@@ -59,7 +59,7 @@ impl Decl {
 
 #[derive(Debug)]
 pub(super) enum DeclKind {
-    Struct(Vec<Member>),
+    Struct(Vec<StructMember>),
     /// An enum with these values.
     Enum(Vec<String>),
     Alias(SourceType),
@@ -68,7 +68,7 @@ pub(super) enum DeclKind {
 }
 
 #[derive(Debug)]
-pub(super) struct Member {
+pub(super) struct StructMember {
     pub(super) column: String,
     /// Whether a tag sets the name of the column.
     pub(super) renamed: bool,
@@ -80,7 +80,7 @@ pub(super) struct Member {
     pub(super) optional: bool,
     /// Whether it is replaced by its own fields.
     pub(super) flatten: bool,
-    pub(super) annotations: Vec<Annotation>,
+    pub(super) annotations: Vec<CodeAnnotation>,
     pub(super) doc: String,
 }
 
@@ -96,7 +96,7 @@ pub(super) enum SourceType {
     Optional(Box<SourceType>),
     List(Box<SourceType>),
     Map(Box<SourceType>, Box<SourceType>),
-    /// An anonymous struct: the index of its members in [`Source::inline`].
+    /// An anonymous struct: the index of its members in [`SourceDeclarations::inline`].
     Anonymous(usize),
     /// A named type of this package.
     Named(String),
@@ -150,9 +150,9 @@ impl SourceType {
 }
 
 /// The offsets of all line ends, to find the line of an offset.
-pub(super) struct Lines(Vec<u32>);
+pub(super) struct LineEnds(Vec<u32>);
 
-impl Lines {
+impl LineEnds {
     pub(super) fn new(text: &str) -> Self {
         Self(
             text.bytes()

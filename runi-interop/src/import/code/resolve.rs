@@ -1,8 +1,8 @@
 //! Converts named types to contracts and checks them with the compiler. Errors are reported at the matching place in the source.
 
-use super::annotations::{self, Annotation, Meaning, tag_name};
-use super::columns::Column;
-use super::{Decl, DeclKind, Lines, Member, Source};
+use super::annotations::{self, AnnotationKind, CodeAnnotation, tag_name};
+use super::columns::AnnotatedColumn;
+use super::{DeclKind, LineEnds, SourceDeclarations, StructMember, TypeDecl};
 use crate::check;
 use crate::import::{Input, MAX_DEPTH, MAX_FIELDS, key};
 use crate::{ImportError, Imported, Loss};
@@ -14,22 +14,22 @@ use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
 pub(in crate::import) fn resolve(
-    source: Source,
+    source: SourceDeclarations,
     format: &'static str,
     input: &Input<'_>,
-    lines: &Lines,
+    lines: &LineEnds,
 ) -> Result<Imported, ImportError> {
-    let Source {
+    let SourceDeclarations {
         decls,
         inline,
         losses,
         problems,
     } = source;
-    let mut names: BTreeMap<&str, &Decl> = BTreeMap::new();
+    let mut names: BTreeMap<&str, &TypeDecl> = BTreeMap::new();
     for decl in &decls {
         names.entry(&decl.name).or_insert(decl);
     }
-    let mut resolver = Resolver {
+    let mut resolver = TypeResolver {
         names,
         inline: &inline,
         path: input.name,
@@ -56,7 +56,7 @@ pub(in crate::import) fn resolve(
         );
         return Err(ImportError::too_large(format, message));
     }
-    let Resolver {
+    let TypeResolver {
         mut losses,
         problems: mut diagnostics,
         ..
@@ -75,11 +75,11 @@ pub(in crate::import) fn resolve(
     })
 }
 
-pub(super) struct Resolver<'a> {
-    pub(super) names: BTreeMap<&'a str, &'a Decl>,
-    pub(super) inline: &'a [Vec<Member>],
+pub(super) struct TypeResolver<'a> {
+    pub(super) names: BTreeMap<&'a str, &'a TypeDecl>,
+    pub(super) inline: &'a [Vec<StructMember>],
     pub(super) path: &'a str,
-    pub(super) lines: &'a Lines,
+    pub(super) lines: &'a LineEnds,
     pub(super) losses: Vec<Loss>,
     pub(super) problems: Vec<Diagnostic>,
     /// The number of members read so far.
@@ -88,9 +88,9 @@ pub(super) struct Resolver<'a> {
 }
 
 /// The range of each column, and of each of its tags.
-type Origins = BTreeMap<String, (TextRange, Vec<(String, TextRange)>)>;
+type ColumnRanges = BTreeMap<String, (TextRange, Vec<(String, TextRange)>)>;
 
-impl<'a> Resolver<'a> {
+impl<'a> TypeResolver<'a> {
     pub(super) fn add_loss(&mut self, at: &str, range: TextRange, message: impl Into<String>) {
         // Members from other files of the package have an empty range.
         let line = (!range.is_empty()).then(|| self.lines.of(range.start()));
@@ -101,7 +101,7 @@ impl<'a> Resolver<'a> {
         });
     }
 
-    fn contract(&mut self, decl: &'a Decl) -> Contract {
+    fn contract(&mut self, decl: &'a TypeDecl) -> Contract {
         let DeclKind::Struct(members) = &decl.kind else {
             return Contract::new(&decl.name);
         };
@@ -109,12 +109,12 @@ impl<'a> Resolver<'a> {
         let mut found = Vec::new();
         self.collect_members(&decl.name, members, false, 0, &mut stack, &mut found);
         let candidates = self.resolve_name_conflicts(found);
-        let mut contract_tags: Vec<Annotation> = decl.annotations.clone();
+        let mut contract_tags: Vec<CodeAnnotation> = decl.annotations.clone();
         let mut fields = Vec::new();
         let mut key_columns = Vec::new();
-        let mut origins = Origins::new();
+        let mut origins = ColumnRanges::new();
         for candidate in &candidates {
-            let Some(Column {
+            let Some(AnnotatedColumn {
                 field,
                 annotations,
                 has_required_parts,
@@ -132,23 +132,23 @@ impl<'a> Resolver<'a> {
             let tags = annotations
                 .iter()
                 .filter_map(|annotation| match &annotation.meaning {
-                    Meaning::Tag(tag) | Meaning::Implied(tag) => {
+                    AnnotationKind::Tag(tag) | AnnotationKind::Implied(tag) => {
                         Some((tag_name(tag).to_owned(), annotation.range))
                     }
-                    Meaning::Default(_) => Some(("default".to_owned(), annotation.range)),
+                    AnnotationKind::Default(_) => Some(("default".to_owned(), annotation.range)),
                     _ => None,
                 });
             origins.insert(field.name.clone(), (candidate.member.range, tags.collect()));
             if annotations
                 .iter()
-                .any(|annotation| matches!(annotation.meaning, Meaning::Key))
+                .any(|annotation| matches!(annotation.meaning, AnnotationKind::Key))
             {
                 key_columns.push(field.name.clone());
             }
             contract_tags.extend(
                 annotations
                     .into_iter()
-                    .filter(|annotation| matches!(annotation.meaning, Meaning::Contract(_))),
+                    .filter(|annotation| matches!(annotation.meaning, AnnotationKind::Contract(_))),
             );
             fields.push(field);
         }
@@ -175,10 +175,10 @@ impl<'a> Resolver<'a> {
     /// Checks the contract with the compiler, and reports errors where the source causes them.
     fn check(
         &mut self,
-        decl: &Decl,
+        decl: &TypeDecl,
         contract: &Contract,
-        contract_tags: &[Annotation],
-        origins: &Origins,
+        contract_tags: &[CodeAnnotation],
+        origins: &ColumnRanges,
     ) {
         // Unknown types were already reported.
         if contract
@@ -220,7 +220,7 @@ impl<'a> Resolver<'a> {
                         .split('#')
                         .next()
                         .unwrap_or_default();
-                    let same = |annotation: &&Annotation| matches!(&annotation.meaning, Meaning::Contract(tag) if tag_name(tag) == name);
+                    let same = |annotation: &&CodeAnnotation| matches!(&annotation.meaning, AnnotationKind::Contract(tag) if tag_name(tag) == name);
                     contract_tags
                         .iter()
                         .find(same)

@@ -1,17 +1,21 @@
 //! Chooses the named types that become contracts.
 
-use super::resolve::Resolver;
-use super::{Decl, DeclKind, SourceType};
+use super::resolve::TypeResolver;
+use super::{DeclKind, SourceType, TypeDecl};
 use crate::import::Options;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::interop::foreign_type;
 use std::collections::BTreeSet;
 
-impl<'a> Resolver<'a> {
+impl<'a> TypeResolver<'a> {
     /// Returns the requested types. By default, these are the types that no other type uses, and those that already have a contract.
-    pub(super) fn select_types(&mut self, decls: &'a [Decl], options: &Options) -> Vec<&'a Decl> {
+    pub(super) fn select_types(
+        &mut self,
+        decls: &'a [TypeDecl],
+        options: &Options,
+    ) -> Vec<&'a TypeDecl> {
         let types = &options.types;
-        let own: Vec<&Decl> = decls
+        let own: Vec<&TypeDecl> = decls
             .iter()
             .filter(|decl| !decl.is_from_other_file && matches!(decl.kind, DeclKind::Struct(_)))
             .collect();
@@ -34,12 +38,12 @@ impl<'a> Resolver<'a> {
                     .filter(|name| *name != decl.name),
             );
         }
-        let known = |decl: &Decl| {
+        let known = |decl: &TypeDecl| {
             options
                 .known
                 .contains(decl.contract.as_ref().unwrap_or(&decl.name))
         };
-        let mut chosen: Vec<&Decl> = own
+        let mut chosen: Vec<&TypeDecl> = own
             .iter()
             .filter(|decl| known(decl) || !used.contains(decl.name.as_str()))
             .copied()
@@ -71,7 +75,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// The named types that a declaration uses directly.
-    fn used_types(&self, decl: &'a Decl) -> Vec<&'a str> {
+    fn used_types(&self, decl: &'a TypeDecl) -> Vec<&'a str> {
         let mut todo: Vec<&SourceType> = match &decl.kind {
             DeclKind::Struct(members) => members.iter().map(|member| &member.source_type).collect(),
             DeclKind::Alias(source_type) => vec![source_type],

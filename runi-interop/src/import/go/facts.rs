@@ -1,11 +1,11 @@
 //! What a package says about its types outside of their declarations: constants and marshal methods.
 
-use crate::import::code::{DeclKind, Source, SourceType, replace_serialized_type};
+use crate::import::code::{DeclKind, SourceDeclarations, SourceType, replace_serialized_type};
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
-pub(super) struct Facts {
+pub(super) struct GoFileFacts {
     /// The values of typed constants, by type.
     pub(super) constants: BTreeMap<String, Vec<String>>,
     /// Types with a method `MarshalJSON` or `MarshalText`.
@@ -14,7 +14,7 @@ pub(super) struct Facts {
     pub(super) embedded_types: BTreeMap<String, Vec<SourceType>>,
 }
 
-impl Facts {
+impl GoFileFacts {
     /// Adds the facts of another file of the package.
     pub(super) fn merge(&mut self, other: Self) {
         for (name, values) in other.constants {
@@ -29,7 +29,7 @@ impl Facts {
         self.embedded_types.extend(other.embedded_types);
     }
 
-    pub(super) fn apply(mut self, source: &mut Source) {
+    pub(super) fn apply(mut self, source: &mut SourceDeclarations) {
         for decl in &mut source.decls {
             if let DeclKind::Alias(SourceType::Known(DataType::String)) = decl.kind
                 && let Some(values) = self.constants.remove(&decl.name)

@@ -7,10 +7,13 @@ mod tags;
 mod types;
 mod validate;
 
-use super::code::{self, Annotation, Decl, DeclKind, Lines, Meaning, Member, Source, SourceType};
+use super::code::{
+    self, AnnotationKind, CodeAnnotation, DeclKind, LineEnds, SourceDeclarations, SourceType,
+    StructMember, TypeDecl,
+};
 use super::{Input, MAX_DEPTH};
 use crate::{ImportError, Imported};
-use facts::Facts;
+use facts::GoFileFacts;
 use runi_model::diagnostic::{Diagnostic, Place, TextRange};
 use runi_model::diagnostics::interop::FOREIGN_UNREADABLE;
 use tree_sitter::{Node, Parser, Tree};
@@ -39,7 +42,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             diagnostics: vec![Diagnostic::new(&FOREIGN_UNREADABLE, place, message)],
         });
     }
-    let lines = Lines::new(text);
+    let lines = LineEnds::new(text);
     let mut reader = GoReader::new(text, input.name);
     reader.read_file(tree.root_node());
     let GoReader {
@@ -97,8 +100,8 @@ fn package_name<'t>(root: Node<'_>, text: &'t str) -> &'t str {
 struct GoReader<'t> {
     text: &'t str,
     path: &'t str,
-    source: Source,
-    facts: Facts,
+    source: SourceDeclarations,
+    facts: GoFileFacts,
     /// The types that the current struct embeds.
     embedded_types: Vec<SourceType>,
     depth: usize,
@@ -109,8 +112,8 @@ impl<'t> GoReader<'t> {
         Self {
             text,
             path,
-            source: Source::default(),
-            facts: Facts::default(),
+            source: SourceDeclarations::default(),
+            facts: GoFileFacts::default(),
             embedded_types: Vec::new(),
             depth: 0,
         }
@@ -126,7 +129,7 @@ impl<'t> GoReader<'t> {
 
     fn read_file(&mut self, root: Node<'_>) {
         let mut cursor = root.walk();
-        let mut comments = Comments::default();
+        let mut comments = DocComments::default();
         for node in root.named_children(&mut cursor) {
             match node.kind() {
                 "comment" => comments.add(self.text_of(node), node),
@@ -141,7 +144,7 @@ impl<'t> GoReader<'t> {
         }
     }
 
-    fn add_declaration(&mut self, node: Node<'_>, above: &mut Comments<'t>) {
+    fn add_declaration(&mut self, node: Node<'_>, above: &mut DocComments<'t>) {
         let mut cursor = node.walk();
         let mut comments = std::mem::take(above);
         for spec in node.named_children(&mut cursor) {
@@ -157,7 +160,7 @@ impl<'t> GoReader<'t> {
         }
     }
 
-    fn add_type(&mut self, spec: Node<'_>, doc: String, annotations: Vec<Annotation>) {
+    fn add_type(&mut self, spec: Node<'_>, doc: String, annotations: Vec<CodeAnnotation>) {
         let (Some(name), Some(ty)) = (
             spec.child_by_field_name("name"),
             spec.child_by_field_name("type"),
@@ -183,17 +186,17 @@ impl<'t> GoReader<'t> {
             }
         };
         let (range, name) = (Self::range_of(name), self.text_of(name).to_owned());
-        let (names, annotations): (Vec<Annotation>, Vec<Annotation>) = annotations
+        let (names, annotations): (Vec<CodeAnnotation>, Vec<CodeAnnotation>) = annotations
             .into_iter()
-            .partition(|annotation| matches!(annotation.meaning, Meaning::Name(_)));
+            .partition(|annotation| matches!(annotation.meaning, AnnotationKind::Name(_)));
         let contract = names.into_iter().find_map(|annotation| {
-            if let Meaning::Name(name) = annotation.meaning {
+            if let AnnotationKind::Name(name) = annotation.meaning {
                 Some(name)
             } else {
                 None
             }
         });
-        self.source.decls.push(Decl {
+        self.source.decls.push(TypeDecl {
             name,
             contract,
             range,
@@ -273,7 +276,7 @@ impl<'t> GoReader<'t> {
         }
     }
 
-    fn members(&mut self, ty: Node<'_>) -> Vec<Member> {
+    fn members(&mut self, ty: Node<'_>) -> Vec<StructMember> {
         self.depth += 1;
         let mut members = Vec::new();
         if self.depth <= MAX_DEPTH {
@@ -283,14 +286,14 @@ impl<'t> GoReader<'t> {
                 .filter(|list| list.kind() == "field_declaration_list")
             {
                 let mut inner = list.walk();
-                let mut comments = Comments::default();
+                let mut comments = DocComments::default();
                 let mut last_row = usize::MAX;
                 for field in list.named_children(&mut inner) {
                     match field.kind() {
                         "comment" if field.start_position().row == last_row => {
                             if let Some(member) = members
                                 .last_mut()
-                                .filter(|member: &&mut Member| member.doc.is_empty())
+                                .filter(|member: &&mut StructMember| member.doc.is_empty())
                             {
                                 member.doc = comment_text(self.text_of(field));
                             }
@@ -311,7 +314,7 @@ impl<'t> GoReader<'t> {
         members
     }
 
-    fn add_field(&mut self, field: Node<'_>, doc: &str, members: &mut Vec<Member>) {
+    fn add_field(&mut self, field: Node<'_>, doc: &str, members: &mut Vec<StructMember>) {
         let Some(ty) = field.child_by_field_name("type") else {
             return;
         };
@@ -350,7 +353,7 @@ impl<'t> GoReader<'t> {
             if !embedded && !word.starts_with(char::is_uppercase) {
                 continue;
             }
-            let mut member = Member {
+            let mut member = StructMember {
                 column: word.to_owned(),
                 renamed: false,
                 name: word.to_owned(),
@@ -379,13 +382,13 @@ impl<'t> GoReader<'t> {
 
 /// The comments directly above a declaration.
 #[derive(Default)]
-struct Comments<'t> {
+struct DocComments<'t> {
     lines: Vec<(&'t str, usize)>,
     /// The row after the last one.
     next: usize,
 }
 
-impl<'t> Comments<'t> {
+impl<'t> DocComments<'t> {
     fn add(&mut self, text: &'t str, node: Node<'_>) {
         if node.start_position().row > self.next {
             self.clear();
@@ -399,7 +402,7 @@ impl<'t> Comments<'t> {
     }
 
     /// The documentation of a node, and the tags from its `//runi:` lines.
-    fn read(&self, node: Node<'_>) -> (String, Vec<Annotation>) {
+    fn read(&self, node: Node<'_>) -> (String, Vec<CodeAnnotation>) {
         if node.start_position().row > self.next {
             return Default::default();
         }
@@ -409,16 +412,16 @@ impl<'t> Comments<'t> {
                 let start = start + "//runi:".len();
                 if directive.starts_with('@') {
                     // `//runi:@…` contains a tag in contract syntax.
-                    annotations.push(Annotation {
-                        meaning: Meaning::Contract(directive.trim_end().to_owned()),
+                    annotations.push(CodeAnnotation {
+                        meaning: AnnotationKind::Contract(directive.trim_end().to_owned()),
                         range: code::range(start, start + directive.len()),
                     });
                     continue;
                 }
                 annotations.extend(keywords::parse_keywords(directive).into_iter().map(
                     |(word, value, at)| {
-                        let meaning: Meaning = code::contract_keyword(&word, &value);
-                        Annotation {
+                        let meaning: AnnotationKind = code::contract_keyword(&word, &value);
+                        CodeAnnotation {
                             meaning,
                             range: code::range(start + at.start, start + at.end),
                         }

@@ -1,9 +1,9 @@
 //! Reads the other files of a Go package, for types that the imported file uses but does not declare.
 
-use super::facts::Facts;
+use super::facts::GoFileFacts;
 use super::{GoReader, package_name, parse};
 use crate::import::Input;
-use crate::import::code::{DeclKind, Member, Source};
+use crate::import::code::{DeclKind, SourceDeclarations, StructMember};
 use runi_model::diagnostic::TextRange;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ const MAX_BYTES: u64 = 4 << 20;
 
 /// Adds the types from the other files of the package. Files with syntax errors are skipped, since nobody asked to import them.
 pub(super) fn add_other_files(
-    source: &mut Source,
-    facts: &mut Facts,
+    source: &mut SourceDeclarations,
+    facts: &mut GoFileFacts,
     input: &Input<'_>,
     package: &str,
 ) {
@@ -66,7 +66,7 @@ pub(super) fn add_other_files(
     }
 }
 
-fn clear_ranges(member: &mut Member) {
+fn clear_ranges(member: &mut StructMember) {
     member.range = TextRange::default();
     member
         .annotations

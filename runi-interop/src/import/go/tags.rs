@@ -1,7 +1,9 @@
 //! Reads struct tags: `json:"price,omitempty" validate:"gt=0" pii:"email"`.
 
 use super::{keywords, validate};
-use crate::import::code::{self, Annotation, KeywordValue, Meaning, Member, SourceType};
+use crate::import::code::{
+    self, AnnotationKind, CodeAnnotation, KeywordValue, SourceType, StructMember,
+};
 use runi_lang::syntax::write;
 use runi_model::diagnostic::{Diagnostic, Place, TextRange};
 use runi_model::diagnostics::interop::{FOREIGN_VALUE, foreign_value};
@@ -20,7 +22,7 @@ const KEYWORDS: [&str; 10] = [
     "format",
 ];
 
-struct Pair {
+struct StructTag {
     key: String,
     value: String,
     /// The range of the value.
@@ -34,7 +36,7 @@ pub(super) fn read(
     path: &str,
     literal: &str,
     start: usize,
-    member: &mut Member,
+    member: &mut StructMember,
     problems: &mut Vec<Diagnostic>,
 ) -> bool {
     let pairs = match parse_pairs(literal, start) {
@@ -66,7 +68,7 @@ pub(super) fn read(
                 annotate(
                     member,
                     pair,
-                    Meaning::Tag(format!("@mask({})", args.unwrap_or_default().join(", "))),
+                    AnnotationKind::Tag(format!("@mask({})", args.unwrap_or_default().join(", "))),
                 );
             }
             "validate" | "binding" => {
@@ -104,7 +106,7 @@ pub(super) fn read(
 }
 
 /// Reads the name of the column. JSON takes precedence, then CSV and databases. Returns `false` if JSON leaves the field out.
-fn read_column_name(pairs: &[Pair], member: &mut Member) -> bool {
+fn read_column_name(pairs: &[StructTag], member: &mut StructMember) -> bool {
     for key in ["json", "csv", "db"] {
         let Some(pair) = pairs.iter().find(|pair| pair.key == key) else {
             continue;
@@ -128,7 +130,7 @@ fn read_column_name(pairs: &[Pair], member: &mut Member) -> bool {
                 "inline" => member.flatten = true,
                 "string" => {
                     let loss = "the option `string` is dropped: contracts do not define how JSON is written";
-                    annotate(member, pair, Meaning::Loss(loss.to_owned()));
+                    annotate(member, pair, AnnotationKind::Loss(loss.to_owned()));
                 }
                 _ => {}
             }
@@ -138,7 +140,7 @@ fn read_column_name(pairs: &[Pair], member: &mut Member) -> bool {
 }
 
 /// Reads `runi:"…"`. Returns `false` if it leaves the field out.
-fn read_runi_keywords(pair: &Pair, member: &mut Member) -> bool {
+fn read_runi_keywords(pair: &StructTag, member: &mut StructMember) -> bool {
     for (word, value, at) in keywords::parse_keywords(&pair.value) {
         match (word.as_str(), &value) {
             ("-" | "skip", KeywordValue::None) => return false,
@@ -151,15 +153,15 @@ fn read_runi_keywords(pair: &Pair, member: &mut Member) -> bool {
                     code::range(start + at.start, start + at.end)
                 });
                 let meaning = code::field_keyword(&member.column, &word, &value);
-                member.annotations.push(Annotation { meaning, range });
+                member.annotations.push(CodeAnnotation { meaning, range });
             }
         }
     }
     true
 }
 
-fn annotate(member: &mut Member, pair: &Pair, meaning: Meaning) {
-    member.annotations.push(Annotation {
+fn annotate(member: &mut StructMember, pair: &StructTag, meaning: AnnotationKind) {
+    member.annotations.push(CodeAnnotation {
         meaning,
         range: pair.range,
     });
@@ -178,7 +180,7 @@ fn mask_argument(arg: &str) -> Option<String> {
 }
 
 /// Parses a tag in the same way as `reflect.StructTag`.
-fn parse_pairs(literal: &str, start: usize) -> Result<Vec<Pair>, TextRange> {
+fn parse_pairs(literal: &str, start: usize) -> Result<Vec<StructTag>, TextRange> {
     let whole = code::range(start, start + literal.len());
     let text = string_value(literal).ok_or(whole)?;
     let exact = literal.starts_with('`');
@@ -213,7 +215,7 @@ fn parse_pairs(literal: &str, start: usize) -> Result<Vec<Pair>, TextRange> {
             whole
         };
         let plain = exact && !quoted.contains('\\');
-        found.push(Pair {
+        found.push(StructTag {
             key: key.to_owned(),
             value,
             range,
@@ -323,7 +325,7 @@ mod tests {
                 ("odd_key", "x \"y\"")
             ]
         );
-        let at = |pair: &Pair| {
+        let at = |pair: &StructTag| {
             literal
                 .get(usize::from(pair.range.start()) - 100..usize::from(pair.range.end()) - 100)
                 .unwrap()

@@ -1,6 +1,8 @@
 //! Reads `validate:"required,gt=0"`, as defined by `go-playground/validator`, and Gin's `binding`.
 
-use crate::import::code::{self, Annotation, Bound, Meaning, Member, SourceType};
+use crate::import::code::{
+    self, AnnotationBound, AnnotationKind, CodeAnnotation, SourceType, StructMember,
+};
 use runi_lang::syntax::write;
 use runi_model::diagnostic::{Diagnostic, Place, TextRange};
 use runi_model::diagnostics::interop::foreign_value;
@@ -70,7 +72,7 @@ pub(super) fn read(
     text: &str,
     whole: TextRange,
     start: Option<usize>,
-    member: &mut Member,
+    member: &mut StructMember,
     problems: &mut Vec<Diagnostic>,
 ) {
     let mut at = 0;
@@ -81,14 +83,14 @@ pub(super) fn read(
         at += item.len() + 1;
         let (word, value) = item.split_once('=').unwrap_or((item, ""));
         if matches!(word, "dive" | "keys") {
-            member.annotations.push(Annotation {
-                meaning: Meaning::Loss("the validators of its items are dropped: contracts keep only the type of items".to_owned()),
+            member.annotations.push(CodeAnnotation {
+                meaning: AnnotationKind::Loss("the validators of its items are dropped: contracts keep only the type of items".to_owned()),
                 range,
             });
             return;
         }
         for meaning in convert(path, item, word, value, range, member, problems) {
-            member.annotations.push(Annotation { meaning, range });
+            member.annotations.push(CodeAnnotation { meaning, range });
         }
     }
 }
@@ -100,13 +102,13 @@ fn convert(
     word: &str,
     value: &str,
     range: TextRange,
-    member: &Member,
+    member: &StructMember,
     problems: &mut Vec<Diagnostic>,
-) -> Vec<Meaning> {
-    let loss = |why: &str| vec![Meaning::Loss(format!("`{item}` is dropped: {why}"))];
+) -> Vec<AnnotationKind> {
+    let loss = |why: &str| vec![AnnotationKind::Loss(format!("`{item}` is dropped: {why}"))];
     let pattern = |pattern: &str| {
         write::text(pattern)
-            .map(|pattern| Meaning::Implied(format!("@matches({pattern})")))
+            .map(|pattern| AnnotationKind::Implied(format!("@matches({pattern})")))
             .into_iter()
             .collect()
     };
@@ -124,7 +126,7 @@ fn convert(
         return loss("contracts cannot express alternatives");
     }
     if let Some((_, format)) = FORMATS.iter().find(|(known, _)| *known == word) {
-        return vec![Meaning::Implied(format!("@format({format})"))];
+        return vec![AnnotationKind::Implied(format!("@format({format})"))];
     }
     if let Some((_, known)) = PATTERNS.iter().find(|(known, _)| *known == word) {
         return pattern(known);
@@ -135,7 +137,7 @@ fn convert(
     );
     match word {
         "" | "structonly" | "nostructlevel" | "omitnil" => Vec::new(),
-        "required" => vec![Meaning::Required(true)],
+        "required" => vec![AnnotationKind::Required(true)],
         "omitempty" | "omitzero"
             if member.optional || matches!(member.source_type, SourceType::Optional(_)) =>
         {
@@ -155,15 +157,17 @@ fn convert(
             bound(false, false, value, word),
         ],
         "eq" | "ne" if value.is_empty() => invalid_argument("expected a value"),
-        "eq" => vec![Meaning::Enum(vec![value.to_owned()])],
-        "ne" => vec![Meaning::Not(value.to_owned())],
+        "eq" => vec![AnnotationKind::Enum(vec![value.to_owned()])],
+        "ne" => vec![AnnotationKind::Not(value.to_owned())],
         "oneof" => match parse_values(value) {
-            Some(values) => vec![Meaning::Enum(values)],
+            Some(values) => vec![AnnotationKind::Enum(values)],
             None => invalid_argument(
                 "expected values separated by spaces; quote values that contain spaces with `'`",
             ),
         },
-        "datetime" if value == "2006-01-02" => vec![Meaning::Implied("@format(date)".to_owned())],
+        "datetime" if value == "2006-01-02" => {
+            vec![AnnotationKind::Implied("@format(date)".to_owned())]
+        }
         "startswith" if !value.is_empty() => pattern(&format!("(?s){}.*", regex::escape(value))),
         "endswith" if !value.is_empty() => pattern(&format!("(?s).*{}", regex::escape(value))),
         "contains" if !value.is_empty() => pattern(&format!("(?s).*{}.*", regex::escape(value))),
@@ -204,8 +208,8 @@ fn number(text: &str) -> Option<f64> {
         .filter(|number| number.is_finite() && !text.starts_with('+'))
 }
 
-fn bound(lower: bool, exclusive: bool, value: &str, word: &str) -> Meaning {
-    Meaning::Bound(Bound {
+fn bound(lower: bool, exclusive: bool, value: &str, word: &str) -> AnnotationKind {
+    AnnotationKind::Bound(AnnotationBound {
         lower,
         exclusive,
         value: value.to_owned(),

@@ -2,12 +2,12 @@
 
 use super::files::SchemaRef;
 use super::merged::{MergedSchema, join};
-use super::types::{Position, SchemaReader};
-use crate::document::{Node, NodeKind};
+use super::types::{SchemaPosition, SchemaReader};
+use crate::document::{DocumentNode, DocumentValue};
 use runi_model::types::DataType;
 
 /// The alternatives of a schema, once resolved.
-pub(super) enum Alternatives {
+pub(super) enum SchemaAlternatives {
     /// There were none, or only one, which is now merged into the schema.
     None {
         /// Whether null is an alternative.
@@ -37,8 +37,8 @@ impl<'f> SchemaReader<'_, 'f> {
     pub(super) fn alternatives(
         &mut self,
         merged: &mut MergedSchema<'f>,
-        position: Position<'_, 'f>,
-    ) -> Alternatives {
+        position: SchemaPosition<'_, 'f>,
+    ) -> SchemaAlternatives {
         let mut nullable = false;
         let mut found: Option<DataType> = None;
         // A merged alternative can have alternatives of its own. Each list is read once.
@@ -91,8 +91,8 @@ impl<'f> SchemaReader<'_, 'f> {
             }
         }
         match found {
-            Some(ty) => Alternatives::Type(ty),
-            None => Alternatives::None { nullable },
+            Some(ty) => SchemaAlternatives::Type(ty),
+            None => SchemaAlternatives::None { nullable },
         }
     }
 
@@ -101,7 +101,7 @@ impl<'f> SchemaReader<'_, 'f> {
         &mut self,
         alternatives: &[SchemaRef<'f>],
         list: SchemaRef<'f>,
-        position: Position<'_, 'f>,
+        position: SchemaPosition<'_, 'f>,
     ) -> DataType {
         if let Some(ty) = decimal(alternatives) {
             self.add_loss(
@@ -115,7 +115,7 @@ impl<'f> SchemaReader<'_, 'f> {
         for alternative in alternatives {
             let (ty, _) = self.nested_type(
                 &[*alternative],
-                Position {
+                SchemaPosition {
                     depth: position.depth.max(1),
                     ..position
                 },
@@ -176,15 +176,15 @@ fn short(ty: &DataType) -> String {
     }
 }
 
-fn is_null(node: &Node) -> bool {
-    node.get("type").and_then(Node::text) == Some("null")
-        || node.get("const").is_some_and(Node::is_null)
+fn is_null(node: &DocumentNode) -> bool {
+    node.get("type").and_then(DocumentNode::text) == Some("null")
+        || node.get("const").is_some_and(DocumentNode::is_null)
 }
 
 /// Whether an alternative only adds conditions, such as `required`.
-fn is_condition(node: &Node) -> bool {
+fn is_condition(node: &DocumentNode) -> bool {
     match &node.kind {
-        NodeKind::Map(entries) => entries.iter().all(|(key, _)| UNTYPED.contains(&key)),
+        DocumentValue::Map(entries) => entries.iter().all(|(key, _)| UNTYPED.contains(&key)),
         _ => true,
     }
 }
@@ -192,13 +192,18 @@ fn is_condition(node: &Node) -> bool {
 /// Recognizes a number that can also be a text of digits, which some use for exact numbers.
 fn decimal(alternatives: &[SchemaRef<'_>]) -> Option<DataType> {
     let [a, b] = alternatives else { return None };
-    let kind = |at: &SchemaRef<'_>| at.node.get("type").and_then(Node::text).map(str::to_owned);
+    let kind = |at: &SchemaRef<'_>| {
+        at.node
+            .get("type")
+            .and_then(DocumentNode::text)
+            .map(str::to_owned)
+    };
     let (number, text) = match (kind(a)?.as_str(), kind(b)?.as_str()) {
         ("number" | "integer", "string") => (a, b),
         ("string", "number" | "integer") => (b, a),
         _ => return None,
     };
-    let pattern = text.node.get("pattern").and_then(Node::text)?;
+    let pattern = text.node.get("pattern").and_then(DocumentNode::text)?;
     let digits =
         pattern.contains(r"\d") && !pattern.chars().any(|c| c.is_ascii_alphabetic() && c != 'd');
     (digits && number.node.get("format").is_none()).then_some(DataType::Decimal {

@@ -1,12 +1,12 @@
 //! Converts the schema of an object to a contract.
 
-use super::alternatives::Alternatives;
-use super::files::{Files, SchemaRef};
+use super::alternatives::SchemaAlternatives;
+use super::files::{SchemaFiles, SchemaRef};
 use super::merged::MergedSchema;
 use super::rules::FieldDraft;
-use super::types::{Ancestors, Position, SchemaReader, kinds};
+use super::types::{SchemaAncestors, SchemaPosition, SchemaReader, kinds};
 use super::{MAX_DEPTH, MAX_PARTS, rules};
-use crate::document::{DocumentReader, Node, NodeKind};
+use crate::document::{DocumentNode, DocumentReader, DocumentValue};
 use crate::text;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::types::DataType;
@@ -18,7 +18,7 @@ const LISTED: usize = 8;
 /// Returns `None` if the schema does not describe an object.
 pub(super) fn contract(
     reader: &mut DocumentReader,
-    files: &Files,
+    files: &SchemaFiles,
     at: SchemaRef<'_>,
     name: &str,
 ) -> Option<Contract> {
@@ -58,7 +58,7 @@ pub(super) fn contract(
 impl<'f> SchemaReader<'_, 'f> {
     fn contract(&mut self, at: SchemaRef<'f>, name: &str) -> Option<Contract> {
         let mut contract = Contract::new(text::contract_name(name, false));
-        let position = Position {
+        let position = SchemaPosition {
             path: "",
             depth: 0,
             ancestors: None,
@@ -66,9 +66,9 @@ impl<'f> SchemaReader<'_, 'f> {
         let mut merged = MergedSchema::new(self.reader, self.files, &[at], "");
         let alternatives = self.alternatives(&mut merged, position);
         let ty = match &alternatives {
-            Alternatives::Type(DataType::Struct(parts)) => Some(parts.clone()),
-            Alternatives::Type(_) => return None,
-            Alternatives::None { .. } => None,
+            SchemaAlternatives::Type(DataType::Struct(parts)) => Some(parts.clone()),
+            SchemaAlternatives::Type(_) => return None,
+            SchemaAlternatives::None { .. } => None,
         };
         let written = merged.read_first("type").map(|at| at.node);
         let is_object = match written {
@@ -93,12 +93,12 @@ impl<'f> SchemaReader<'_, 'f> {
         self.title(&mut merged, &mut contract, at);
         if merged
             .read_first("deprecated")
-            .is_some_and(|at| at.node.kind == NodeKind::Bool(true))
+            .is_some_and(|at| at.node.kind == DocumentValue::Bool(true))
         {
             contract.deprecated = Some(None);
         }
         let required = self.required(&mut merged);
-        let ancestors = Ancestors {
+        let ancestors = SchemaAncestors {
             layers: &merged.layers.clone(),
             outer: None,
         };
@@ -114,7 +114,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 continue;
             }
             let mut draft = FieldDraft::new(&field_name);
-            let position = Position {
+            let position = SchemaPosition {
                 path: name,
                 depth: 1,
                 ancestors: Some(&ancestors),
@@ -192,7 +192,7 @@ impl<'f> SchemaReader<'_, 'f> {
         let title = at
             .node
             .get("title")
-            .and_then(Node::text)
+            .and_then(DocumentNode::text)
             .unwrap_or_default();
         let same = |a: &str, b: &str| {
             text::contract_name(a, true).eq_ignore_ascii_case(&text::contract_name(b, true))
@@ -206,11 +206,14 @@ impl<'f> SchemaReader<'_, 'f> {
         let mut names = BTreeSet::new();
         for at in merged.read_all("required") {
             match &at.node.kind {
-                NodeKind::List(items) => {
-                    names.extend(items.iter().filter_map(Node::text).map(str::to_owned))
-                }
+                DocumentValue::List(items) => names.extend(
+                    items
+                        .iter()
+                        .filter_map(DocumentNode::text)
+                        .map(str::to_owned),
+                ),
                 // In draft 3 and OpenAPI, `required: true` belongs to the property itself.
-                NodeKind::Bool(_) => {}
+                DocumentValue::Bool(_) => {}
                 _ => self
                     .reader
                     .wrong_type("required", at.node, "a list of names"),
@@ -224,8 +227,8 @@ impl<'f> SchemaReader<'_, 'f> {
         for key in ["additionalProperties", "unevaluatedProperties"] {
             for at in merged.read_all(key) {
                 match &at.node.kind {
-                    NodeKind::Bool(true) => {}
-                    NodeKind::Bool(false) => contract.drift.extra = OnFail::Fail,
+                    DocumentValue::Bool(true) => {}
+                    DocumentValue::Bool(false) => contract.drift.extra = OnFail::Fail,
                     _ if at.node.entries().is_some_and(|entries| entries.is_empty()) => {}
                     _ => self.add_loss(at, key, "the type of additional properties is dropped: contracts describe only named columns"),
                 }
@@ -238,7 +241,7 @@ impl<'f> SchemaReader<'_, 'f> {
         &mut self,
         schemas: &[SchemaRef<'f>],
         draft: &mut FieldDraft,
-        position: Position<'_, 'f>,
+        position: SchemaPosition<'_, 'f>,
     ) -> bool {
         let mut merged = MergedSchema::new(self.reader, self.files, schemas, position.path);
         let at = schemas.first().copied().unwrap_or(self.files.root());

@@ -2,7 +2,7 @@
 //!
 //! Only files in the workspace or repository of the document are read, or else in its own directory. Nothing is fetched from the network.
 
-use crate::document::{MAX_BYTES, Node, NodeKind};
+use crate::document::{DocumentNode, DocumentValue, MAX_BYTES};
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ const MAX_FILES: usize = 500;
 #[derive(Clone, Copy)]
 pub(super) struct SchemaRef<'f> {
     pub(super) file: usize,
-    pub(super) node: &'f Node,
+    pub(super) node: &'f DocumentNode,
 }
 
 impl PartialEq for SchemaRef<'_> {
@@ -22,26 +22,26 @@ impl PartialEq for SchemaRef<'_> {
     }
 }
 
-struct File {
+struct SchemaFile {
     /// The name for messages.
     name: String,
     /// `None` if the document did not come from a file.
     path: Option<PathBuf>,
     /// Its `$id` without a fragment.
     id: Option<String>,
-    root: Node,
+    root: DocumentNode,
 }
 
 /// All files of an import. The first one is the document itself.
-pub(super) struct Files {
-    files: Vec<File>,
+pub(super) struct SchemaFiles {
+    files: Vec<SchemaFile>,
     /// Maps a file and the file part of one of its references to the referenced file, or to the reason why there is none.
     targets: HashMap<(usize, String), Result<usize, String>>,
 }
 
-impl Files {
+impl SchemaFiles {
     /// Reads all files that the document references, directly or indirectly.
-    pub(super) fn load(name: &str, root: Node, directory: Option<&Path>) -> Self {
+    pub(super) fn load(name: &str, root: DocumentNode, directory: Option<&Path>) -> Self {
         let path = directory
             .map(|directory| directory.join(name.rsplit(['/', '\\']).next().unwrap_or(name)));
         let own = directory.map(|directory| {
@@ -57,7 +57,7 @@ impl Files {
             .map(root_directory)
             .into_iter()
             .collect();
-        let first = File {
+        let first = SchemaFile {
             name: name.to_owned(),
             path,
             id: id(&root),
@@ -82,9 +82,9 @@ impl Files {
 
     pub(super) fn root(&self) -> SchemaRef<'_> {
         // The first file always exists.
-        const NOTHING: &Node = &Node {
+        const NOTHING: &DocumentNode = &DocumentNode {
             line: 0,
-            kind: NodeKind::Null,
+            kind: DocumentValue::Null,
         };
         SchemaRef {
             file: 0,
@@ -187,9 +187,9 @@ impl Files {
             return Err("it is not a file, or it is too large".to_owned());
         }
         let text = fs::read_to_string(&path).map_err(|error| error.to_string())?;
-        let root = Node::json("JSON Schema", &text).map_err(|error| error.to_string())?;
+        let root = DocumentNode::json("JSON Schema", &text).map_err(|error| error.to_string())?;
         let name = part.rsplit('/').next().unwrap_or(part).to_owned();
-        self.files.push(File {
+        self.files.push(SchemaFile {
             name,
             path: Some(path),
             id: id(&root),
@@ -212,7 +212,7 @@ fn root_directory(directory: PathBuf) -> PathBuf {
         .map_or_else(|| directory.clone(), Path::to_path_buf)
 }
 
-fn id(root: &Node) -> Option<String> {
+fn id(root: &DocumentNode) -> Option<String> {
     let id = root.get("$id").or_else(|| root.get("id"))?.text()?;
     Some(id.split('#').next().unwrap_or(id).to_owned()).filter(|id| !id.is_empty())
 }
@@ -232,9 +232,9 @@ fn absolute(id: Option<&str>, part: &str) -> Option<String> {
 }
 
 /// Collects the file parts of all references below a node.
-fn references(node: &Node, found: &mut BTreeSet<String>) {
+fn references(node: &DocumentNode, found: &mut BTreeSet<String>) {
     match &node.kind {
-        NodeKind::Map(entries) => {
+        DocumentValue::Map(entries) => {
             for (key, value) in entries.iter() {
                 match value.text() {
                     Some(text) if key == "$ref" => {
@@ -247,19 +247,19 @@ fn references(node: &Node, found: &mut BTreeSet<String>) {
                 }
             }
         }
-        NodeKind::List(items) => items.iter().for_each(|item| references(item, found)),
+        DocumentValue::List(items) => items.iter().for_each(|item| references(item, found)),
         _ => {}
     }
 }
 
 /// Resolves a JSON pointer (RFC 6901) with URL escapes.
-fn pointer<'n>(root: &'n Node, pointer: &str) -> Option<&'n Node> {
+fn pointer<'n>(root: &'n DocumentNode, pointer: &str) -> Option<&'n DocumentNode> {
     let mut node = root;
     for part in pointer.split('/').skip(1) {
         let key = percent_decoded(part).replace("~1", "/").replace("~0", "~");
         node = match &node.kind {
-            NodeKind::Map(entries) => entries.get(&key)?,
-            NodeKind::List(items) => items.get(key.parse::<usize>().ok()?)?,
+            DocumentValue::Map(entries) => entries.get(&key)?,
+            DocumentValue::List(items) => items.get(key.parse::<usize>().ok()?)?,
             _ => return None,
         };
     }
@@ -273,14 +273,15 @@ fn percent_decoded(text: &str) -> String {
 }
 
 /// The schema with this `$anchor`, or in draft 7 with this `$id`.
-fn anchor<'n>(node: &'n Node, name: &str, depth: usize) -> Option<&'n Node> {
+fn anchor<'n>(node: &'n DocumentNode, name: &str, depth: usize) -> Option<&'n DocumentNode> {
     if depth > 128 {
         return None;
     }
     match &node.kind {
-        NodeKind::Map(entries) => {
-            let is =
-                |key: &str, wanted: &str| entries.get(key).and_then(Node::text) == Some(wanted);
+        DocumentValue::Map(entries) => {
+            let is = |key: &str, wanted: &str| {
+                entries.get(key).and_then(DocumentNode::text) == Some(wanted)
+            };
             if is("$anchor", name) || is("$dynamicAnchor", name) || is("$id", &format!("#{name}")) {
                 return Some(node);
             }
@@ -288,7 +289,7 @@ fn anchor<'n>(node: &'n Node, name: &str, depth: usize) -> Option<&'n Node> {
                 .iter()
                 .find_map(|(_, value)| anchor(value, name, depth + 1))
         }
-        NodeKind::List(items) => items.iter().find_map(|item| anchor(item, name, depth + 1)),
+        DocumentValue::List(items) => items.iter().find_map(|item| anchor(item, name, depth + 1)),
         _ => None,
     }
 }

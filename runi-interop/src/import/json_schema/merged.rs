@@ -1,7 +1,7 @@
 //! Merges a schema with everything that applies to the same value: the target of its `$ref`, and the schemas of its `allOf`.
 
-use super::files::{Files, SchemaRef};
-use crate::document::{DocumentReader, Node, NodeKind};
+use super::files::{SchemaFiles, SchemaRef};
+use crate::document::{DocumentNode, DocumentReader, DocumentValue};
 use std::collections::{BTreeSet, HashSet};
 
 /// Keywords that do not restrict values, or that are resolved before all others.
@@ -32,7 +32,7 @@ impl<'f> MergedSchema<'f> {
     /// Merges schemas that apply to the same value. References that cannot be resolved are reported as losses.
     pub(super) fn new(
         reader: &mut DocumentReader,
-        files: &'f Files,
+        files: &'f SchemaFiles,
         schemas: &[SchemaRef<'f>],
         path: &str,
     ) -> Self {
@@ -49,7 +49,7 @@ impl<'f> MergedSchema<'f> {
     pub(super) fn extend(
         &mut self,
         reader: &mut DocumentReader,
-        files: &'f Files,
+        files: &'f SchemaFiles,
         schemas: &[SchemaRef<'f>],
         path: &str,
     ) {
@@ -63,9 +63,9 @@ impl<'f> MergedSchema<'f> {
             if !seen.insert(std::ptr::from_ref(at.node)) {
                 continue;
             }
-            let NodeKind::Map(entries) = &at.node.kind else {
+            let DocumentValue::Map(entries) = &at.node.kind else {
                 match at.node.kind {
-                    NodeKind::Bool(_) => {}
+                    DocumentValue::Bool(_) => {}
                     _ => reader.wrong_type(path, at.node, "a schema (an object or a boolean)"),
                 }
                 continue;
@@ -222,7 +222,7 @@ pub(super) fn join(path: &str, key: &str) -> String {
 /// Reports a loss. Lines belong to the document itself, so a loss in another file names that file in its message.
 pub(super) fn add_loss(
     reader: &mut DocumentReader,
-    files: &Files,
+    files: &SchemaFiles,
     at: SchemaRef<'_>,
     path: &str,
     message: impl Into<String>,
@@ -231,9 +231,9 @@ pub(super) fn add_loss(
     match files.other_file_name(at) {
         None => reader.add_loss(path, at.node, message),
         Some(file) => {
-            let elsewhere = Node {
+            let elsewhere = DocumentNode {
                 line: 0,
-                kind: NodeKind::Null,
+                kind: DocumentValue::Null,
             };
             reader.add_loss(
                 path,

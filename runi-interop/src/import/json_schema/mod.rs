@@ -22,11 +22,11 @@ mod scalars;
 mod types;
 
 use super::{Input, Options};
-use crate::document::{DocumentReader, Node, NodeKind};
+use crate::document::{DocumentNode, DocumentReader, DocumentValue};
 use crate::error::ImportError;
 use crate::loss::Imported;
 use crate::text;
-use files::{Files, SchemaRef};
+use files::{SchemaFiles, SchemaRef};
 use runi_model::contract::Contract;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::interop::foreign_type;
@@ -55,8 +55,8 @@ const MAX_AROUND: usize = 160;
 /// The text is not valid JSON, does not describe an object, or has keywords with values of the wrong type.
 pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let source = super::text(FORMAT, input.bytes)?;
-    let root = Node::json(FORMAT, &source)?;
-    let files = Files::load(input.name, root, input.path.and_then(Path::parent));
+    let root = DocumentNode::json(FORMAT, &source)?;
+    let files = SchemaFiles::load(input.name, root, input.path.and_then(Path::parent));
     let mut reader = DocumentReader::default();
     let contracts = contracts(&mut reader, &files, input.name, input.options)?;
     reader.finish(input.name, &source, contracts)
@@ -64,7 +64,7 @@ pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
 
 /// Imports a schema that an export has just built, and that therefore has no errors.
 pub(crate) fn import_exported(schema: &Value) -> Vec<Contract> {
-    let files = Files::load("", Node::from(schema), None);
+    let files = SchemaFiles::load("", DocumentNode::from(schema), None);
     contracts(
         &mut DocumentReader::default(),
         &files,
@@ -76,12 +76,12 @@ pub(crate) fn import_exported(schema: &Value) -> Vec<Contract> {
 
 fn contracts(
     reader: &mut DocumentReader,
-    files: &Files,
+    files: &SchemaFiles,
     name: &str,
     options: &Options,
 ) -> Result<Vec<Contract>, ImportError> {
     let root = files.root();
-    if !matches!(root.node.kind, NodeKind::Map(_)) {
+    if !matches!(root.node.kind, DocumentValue::Map(_)) {
         reader.wrong_type("", root.node, "a schema (an object)");
         return Ok(Vec::new());
     }
@@ -132,7 +132,7 @@ fn contracts(
 }
 
 fn definitions<'f>(root: SchemaRef<'f>) -> Vec<(&'f str, SchemaRef<'f>)> {
-    let below = |key: &str| root.node.get(key).and_then(Node::entries);
+    let below = |key: &str| root.node.get(key).and_then(DocumentNode::entries);
     ["$defs", "definitions"]
         .into_iter()
         .filter_map(below)
@@ -145,11 +145,13 @@ fn definitions<'f>(root: SchemaRef<'f>) -> Vec<(&'f str, SchemaRef<'f>)> {
 }
 
 /// The name of the contract in the schema: `x-runi-name`, or else the title.
-fn title(root: &Node) -> Option<String> {
-    let own = root.get(&format!("{PREFIX}name")).and_then(Node::text);
+fn title(root: &DocumentNode) -> Option<String> {
+    let own = root
+        .get(&format!("{PREFIX}name"))
+        .and_then(DocumentNode::text);
     let title = || {
         root.get("title")
-            .and_then(Node::text)
+            .and_then(DocumentNode::text)
             .map(|title| text::contract_name(title, true))
     };
     own.map(str::to_owned).or_else(title)

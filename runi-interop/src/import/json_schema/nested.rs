@@ -4,8 +4,8 @@ use super::MAX_PARTS;
 use super::alternatives::unify;
 use super::files::SchemaRef;
 use super::merged::MergedSchema;
-use super::types::{Ancestors, Position, SchemaReader};
-use crate::document::{Node, NodeKind};
+use super::types::{SchemaAncestors, SchemaPosition, SchemaReader};
+use crate::document::{DocumentNode, DocumentValue};
 use crate::text;
 use runi_model::types::DataType;
 use std::collections::HashMap;
@@ -15,7 +15,7 @@ impl<'f> SchemaReader<'_, 'f> {
     pub(super) fn nested_type(
         &mut self,
         schemas: &[SchemaRef<'f>],
-        position: Position<'_, 'f>,
+        position: SchemaPosition<'_, 'f>,
     ) -> (DataType, bool) {
         let mut merged = MergedSchema::new(self.reader, self.files, schemas, position.path);
         let at = schemas.first().copied().unwrap_or(self.files.root());
@@ -41,7 +41,7 @@ impl<'f> SchemaReader<'_, 'f> {
     fn type_of_all(
         &mut self,
         schemas: impl Iterator<Item = SchemaRef<'f>>,
-        position: Position<'_, 'f>,
+        position: SchemaPosition<'_, 'f>,
     ) -> DataType {
         let types = schemas.map(|schema| self.nested_type(&[schema], position).0);
         types
@@ -69,7 +69,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 match index.get(name).and_then(|i| properties.get_mut(*i)) {
                     Some((_, schemas)) => schemas.push(here),
                     // `false` forbids the property.
-                    None if node.kind == NodeKind::Bool(false) => {}
+                    None if node.kind == DocumentValue::Bool(false) => {}
                     None => {
                         index.insert(name, properties.len());
                         properties.push((name, vec![here]));
@@ -84,7 +84,7 @@ impl<'f> SchemaReader<'_, 'f> {
         &mut self,
         merged: &mut MergedSchema<'f>,
         at: SchemaRef<'f>,
-        position: Position<'_, 'f>,
+        position: SchemaPosition<'_, 'f>,
     ) -> DataType {
         let properties = self.properties(merged);
         let map_of = |value: DataType| DataType::Map(Box::new(DataType::String), Box::new(value));
@@ -99,7 +99,7 @@ impl<'f> SchemaReader<'_, 'f> {
             return DataType::String;
         }
         let layers = merged.layers.clone();
-        let ancestors = Ancestors {
+        let ancestors = SchemaAncestors {
             layers: &layers,
             outer: position.ancestors,
         };
@@ -117,7 +117,7 @@ impl<'f> SchemaReader<'_, 'f> {
             }
             let (ty, _) = self.nested_type(
                 &schemas,
-                Position {
+                SchemaPosition {
                     path: &path,
                     depth: position.depth + 1,
                     ancestors: Some(&ancestors),
@@ -128,7 +128,7 @@ impl<'f> SchemaReader<'_, 'f> {
         if !parts.is_empty() {
             for key in ["additionalProperties", "unevaluatedProperties"] {
                 let open = |at: &SchemaRef<'_>| {
-                    at.node.kind == NodeKind::Bool(true)
+                    at.node.kind == DocumentValue::Bool(true)
                         || at.node.entries().is_some_and(|entries| entries.is_empty())
                 };
                 if merged.peek(key).is_some_and(|at| open(&at)) {
@@ -137,7 +137,7 @@ impl<'f> SchemaReader<'_, 'f> {
             }
             return DataType::Struct(parts);
         }
-        let position = Position {
+        let position = SchemaPosition {
             path: &format!("{}.*", position.path),
             depth: position.depth + 1,
             ancestors: Some(&ancestors),
@@ -146,7 +146,7 @@ impl<'f> SchemaReader<'_, 'f> {
             .read_all("unevaluatedProperties")
             .iter()
             .chain(&merged.read_all("additionalProperties"))
-            .any(|at| at.node.kind == NodeKind::Bool(false));
+            .any(|at| at.node.kind == DocumentValue::Bool(false));
         let others: Vec<SchemaRef<'f>> = merged
             .read_all("additionalProperties")
             .into_iter()
@@ -191,15 +191,15 @@ impl<'f> SchemaReader<'_, 'f> {
         &mut self,
         merged: &mut MergedSchema<'f>,
         at: SchemaRef<'f>,
-        position: Position<'_, 'f>,
+        position: SchemaPosition<'_, 'f>,
     ) -> DataType {
         let layers = merged.layers.clone();
-        let ancestors = Ancestors {
+        let ancestors = SchemaAncestors {
             layers: &layers,
             outer: position.ancestors,
         };
         let path = format!("{}[]", position.path);
-        let position = Position {
+        let position = SchemaPosition {
             path: &path,
             depth: position.depth,
             ancestors: Some(&ancestors),
@@ -213,7 +213,7 @@ impl<'f> SchemaReader<'_, 'f> {
                         file: at.file,
                         node,
                     })),
-                    None if matches!(at.node.kind, NodeKind::Bool(_)) => {}
+                    None if matches!(at.node.kind, DocumentValue::Bool(_)) => {}
                     None => items.push(at),
                 }
             }
@@ -251,7 +251,7 @@ impl<'f> SchemaReader<'_, 'f> {
 }
 
 /// Whether the loss of a keyword matters: a title that repeats the name and a default of null do not.
-fn is_relevant(key: &str, node: &Node, name: &str) -> bool {
+fn is_relevant(key: &str, node: &DocumentNode, name: &str) -> bool {
     let plain = |text: &str| {
         text.chars()
             .filter(|c| c.is_alphanumeric())
@@ -259,10 +259,9 @@ fn is_relevant(key: &str, node: &Node, name: &str) -> bool {
             .to_lowercase()
     };
     match (key, &node.kind) {
-        ("default", NodeKind::Null) | ("deprecated" | "uniqueItems", NodeKind::Bool(false)) => {
-            false
-        }
-        ("title" | "description", NodeKind::Text(text)) => {
+        ("default", DocumentValue::Null)
+        | ("deprecated" | "uniqueItems", DocumentValue::Bool(false)) => false,
+        ("title" | "description", DocumentValue::Text(text)) => {
             !text.is_empty() && plain(text) != plain(name)
         }
         _ => true,

@@ -4,7 +4,7 @@ use super::PREFIX;
 use super::files::SchemaRef;
 use super::merged::{MergedSchema, join};
 use super::types::SchemaReader;
-use crate::document::{DocumentReader, Node, NodeKind};
+use crate::document::{DocumentNode, DocumentReader, DocumentValue};
 use crate::{parts, pattern, text};
 use runi_model::contract::FORMATS;
 use runi_model::contract::{Contract, Field, Rule, ValueRange};
@@ -84,14 +84,14 @@ impl<'f> SchemaReader<'_, 'f> {
         }
         if merged
             .read_first("deprecated")
-            .is_some_and(|at| at.node.kind == NodeKind::Bool(true))
+            .is_some_and(|at| at.node.kind == DocumentValue::Bool(true))
         {
             draft.field.deprecated = Some(None);
         }
         // In draft 3, `required: true` belongs to the property itself.
         if merged
             .peek("required")
-            .is_some_and(|at| at.node.kind == NodeKind::Bool(true))
+            .is_some_and(|at| at.node.kind == DocumentValue::Bool(true))
         {
             merged.read_first("required");
             draft.field.rules.required = Some(None);
@@ -185,10 +185,12 @@ impl<'f> SchemaReader<'_, 'f> {
             taken(merged, "exclusiveMaximum"),
         );
         // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are flags for the other two keywords.
-        let flag =
-            |at: Option<SchemaRef<'f>>| at.is_some_and(|at| at.node.kind == NodeKind::Bool(true));
-        let numeric =
-            |at: Option<SchemaRef<'f>>| at.filter(|at| !matches!(at.node.kind, NodeKind::Bool(_)));
+        let flag = |at: Option<SchemaRef<'f>>| {
+            at.is_some_and(|at| at.node.kind == DocumentValue::Bool(true))
+        };
+        let numeric = |at: Option<SchemaRef<'f>>| {
+            at.filter(|at| !matches!(at.node.kind, DocumentValue::Bool(_)))
+        };
         let (min, above) = if flag(above) {
             (None, min)
         } else {
@@ -202,7 +204,7 @@ impl<'f> SchemaReader<'_, 'f> {
         let mut read = |at: Option<SchemaRef<'f>>, low: bool, open: bool| {
             let at = at?;
             match &at.node.kind {
-                NodeKind::Number(text) => bound(text, &ty, low, open),
+                DocumentValue::Number(text) => bound(text, &ty, low, open),
                 _ => {
                     self.reader.wrong_type(path, at.node, "a number");
                     None
@@ -268,7 +270,7 @@ impl<'f> SchemaReader<'_, 'f> {
             && let Some(at) = merged.read_first("multipleOf")
         {
             match &at.node.kind {
-                NodeKind::Number(step) => {
+                DocumentValue::Number(step) => {
                     let name = draft.field.name.clone();
                     draft.rule(
                         format!("{name} is a multiple of {step}"),
@@ -301,7 +303,7 @@ impl<'f> SchemaReader<'_, 'f> {
         }
         if merged
             .peek("uniqueItems")
-            .is_some_and(|at| at.node.kind == NodeKind::Bool(false))
+            .is_some_and(|at| at.node.kind == DocumentValue::Bool(false))
         {
             merged.read_first("uniqueItems");
         }
@@ -331,7 +333,7 @@ impl<'f> SchemaReader<'_, 'f> {
             (true, false) => format!("{title}: {description}"),
             (false, _) => description,
         };
-        let examples: Vec<&Node> = merged
+        let examples: Vec<&DocumentNode> = merged
             .read_first("examples")
             .and_then(|at| at.node.list())
             .unwrap_or_default()
@@ -412,11 +414,11 @@ fn empty(range: &ValueRange) -> bool {
 }
 
 /// A default in SQL; `None` if it is not a valid value of the type.
-fn default(node: &Node, ty: &DataType) -> Option<String> {
+fn default(node: &DocumentNode, ty: &DataType) -> Option<String> {
     let quoted = |text: &str| (!text.contains(['\n', '\r', '\0'])).then(|| literal(text));
     match (&node.kind, ty) {
-        (NodeKind::Bool(value), DataType::Boolean) => Some(value.to_string()),
-        (NodeKind::Number(text), ty) if ty.is_integer() => {
+        (DocumentValue::Bool(value), DataType::Boolean) => Some(value.to_string()),
+        (DocumentValue::Number(text), ty) if ty.is_integer() => {
             let (least, greatest) = ty.integer_bounds()?;
             let whole = text.strip_suffix(".0").unwrap_or(text);
             whole
@@ -425,23 +427,23 @@ fn default(node: &Node, ty: &DataType) -> Option<String> {
                 .filter(|value| (least..=greatest).contains(value))
                 .map(|value| value.to_string())
         }
-        (NodeKind::Number(text), DataType::Float32 | DataType::Float64) => Some(text.clone()),
-        (NodeKind::Number(text), DataType::Decimal { scale, .. }) => {
+        (DocumentValue::Number(text), DataType::Float32 | DataType::Float64) => Some(text.clone()),
+        (DocumentValue::Number(text), DataType::Decimal { scale, .. }) => {
             let digits = text.split_once('.').map_or(0, |(_, rest)| rest.len());
             (!text.contains(['e', 'E'])
                 && i8::try_from(digits).is_ok_and(|digits| digits <= *scale))
             .then(|| text.clone())
         }
-        (NodeKind::Text(text), DataType::String) => quoted(text),
-        (NodeKind::Text(text), DataType::Enum(values)) => {
+        (DocumentValue::Text(text), DataType::String) => quoted(text),
+        (DocumentValue::Text(text), DataType::Enum(values)) => {
             values.contains(text).then(|| quoted(text)).flatten()
         }
-        (NodeKind::Text(text), DataType::Date) => {
+        (DocumentValue::Text(text), DataType::Date) => {
             text.parse::<Date>().ok().and_then(|_| quoted(text))
         }
         // The compiler checks nested values.
-        (NodeKind::List(_), DataType::List(_))
-        | (NodeKind::Map(_), DataType::Struct(_) | DataType::Map(..)) => {
+        (DocumentValue::List(_), DataType::List(_))
+        | (DocumentValue::Map(_), DataType::Struct(_) | DataType::Map(..)) => {
             quoted(&node.to_value().to_string())
         }
         _ => None,

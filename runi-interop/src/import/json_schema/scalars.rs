@@ -2,8 +2,8 @@
 
 use super::files::SchemaRef;
 use super::merged::{MergedSchema, join};
-use super::types::{Position, SchemaReader};
-use crate::document::{Node, NodeKind};
+use super::types::{SchemaPosition, SchemaReader};
+use crate::document::{DocumentNode, DocumentValue};
 use runi_model::types::{DataType, TimeUnit};
 use std::collections::BTreeSet;
 
@@ -13,9 +13,9 @@ impl<'f> SchemaReader<'_, 'f> {
         &mut self,
         merged: &mut MergedSchema<'f>,
         path: &str,
-    ) -> Option<Vec<&'f Node>> {
-        let mut allowed: Option<Vec<&Node>> = None;
-        let mut narrow = |here: Vec<&'f Node>| {
+    ) -> Option<Vec<&'f DocumentNode>> {
+        let mut allowed: Option<Vec<&DocumentNode>> = None;
+        let mut narrow = |here: Vec<&'f DocumentNode>| {
             allowed = Some(match allowed.take() {
                 None => here,
                 Some(known) => known
@@ -41,11 +41,11 @@ impl<'f> SchemaReader<'_, 'f> {
     pub(super) fn enumeration(
         &mut self,
         merged: &mut MergedSchema<'f>,
-        values: &[&'f Node],
+        values: &[&'f DocumentNode],
         at: SchemaRef<'f>,
-        position: Position<'_, 'f>,
+        position: SchemaPosition<'_, 'f>,
     ) -> DataType {
-        let values: Vec<&Node> = values
+        let values: Vec<&DocumentNode> = values
             .iter()
             .copied()
             .filter(|node| !node.is_null())
@@ -68,7 +68,7 @@ impl<'f> SchemaReader<'_, 'f> {
         let numbers: Vec<String> = values
             .iter()
             .filter_map(|node| {
-                if let NodeKind::Number(text) = &node.kind {
+                if let DocumentValue::Number(text) = &node.kind {
                     Some(text.clone())
                 } else {
                     None
@@ -87,7 +87,7 @@ impl<'f> SchemaReader<'_, 'f> {
         if !values.is_empty()
             && values
                 .iter()
-                .all(|node| matches!(node.kind, NodeKind::Bool(_)))
+                .all(|node| matches!(node.kind, DocumentValue::Bool(_)))
         {
             merged.one_of = (values.len() == 1)
                 .then(|| values.iter().filter_map(|node| node.scalar()).collect());
@@ -126,7 +126,7 @@ impl<'f> SchemaReader<'_, 'f> {
 pub(super) fn integer(merged: &mut MergedSchema<'_>) -> DataType {
     let bound =
         |merged: &MergedSchema<'_>, key: &str| match merged.peek(key).map(|at| &at.node.kind) {
-            Some(NodeKind::Number(text)) => text.parse::<i128>().ok(),
+            Some(DocumentValue::Number(text)) => text.parse::<i128>().ok(),
             _ => None,
         };
     let named = match merged.peek("format").and_then(|at| at.node.text()) {
@@ -176,7 +176,7 @@ pub(super) fn number(merged: &mut MergedSchema<'_>) -> DataType {
         return ty;
     }
     let step = match merged.peek("multipleOf").map(|at| &at.node.kind) {
-        Some(NodeKind::Number(text)) => text.clone(),
+        Some(DocumentValue::Number(text)) => text.clone(),
         _ => return DataType::Float64,
     };
     let digits = step

@@ -1,18 +1,18 @@
 //! Finds the type of a merged schema.
 
-use super::alternatives::Alternatives;
-use super::files::{Files, SchemaRef};
+use super::alternatives::SchemaAlternatives;
+use super::files::{SchemaFiles, SchemaRef};
 use super::merged::{MergedSchema, add_loss, join};
 use super::nested::lacks_property;
 use super::scalars::{integer, number};
 use super::{MAX_AROUND, PREFIX};
-use crate::document::{DocumentReader, Node, NodeKind};
+use crate::document::{DocumentNode, DocumentReader, DocumentValue};
 use runi_model::types::DataType;
 
 /// The import of one contract.
 pub(super) struct SchemaReader<'r, 'f> {
     pub(super) reader: &'r mut DocumentReader,
-    pub(super) files: &'f Files,
+    pub(super) files: &'f SchemaFiles,
     /// The number of types read so far.
     pub(super) parts: usize,
     /// The deepest nesting of types.
@@ -25,16 +25,16 @@ pub(super) struct SchemaReader<'r, 'f> {
 
 /// The position of a type: its path, its depth, and the schemas around it.
 #[derive(Clone, Copy)]
-pub(super) struct Position<'s, 'f> {
+pub(super) struct SchemaPosition<'s, 'f> {
     pub(super) path: &'s str,
     pub(super) depth: usize,
-    pub(super) ancestors: Option<&'s Ancestors<'s, 'f>>,
+    pub(super) ancestors: Option<&'s SchemaAncestors<'s, 'f>>,
 }
 
 /// The schemas around a type, the innermost first, to detect recursion.
-pub(super) struct Ancestors<'s, 'f> {
+pub(super) struct SchemaAncestors<'s, 'f> {
     pub(super) layers: &'s [SchemaRef<'f>],
-    pub(super) outer: Option<&'s Ancestors<'s, 'f>>,
+    pub(super) outer: Option<&'s SchemaAncestors<'s, 'f>>,
 }
 
 impl<'f> SchemaReader<'_, 'f> {
@@ -47,7 +47,7 @@ impl<'f> SchemaReader<'_, 'f> {
         &mut self,
         merged: &mut MergedSchema<'f>,
         at: SchemaRef<'f>,
-        position: Position<'_, 'f>,
+        position: SchemaPosition<'_, 'f>,
     ) -> (DataType, bool) {
         self.parts += 1;
         if self.parts > self.max_types {
@@ -92,17 +92,17 @@ impl<'f> SchemaReader<'_, 'f> {
         }
         // Recursion is detected by the schemas as written, before alternatives are merged into them.
         let layers = merged.layers.clone();
-        let inside = Ancestors {
+        let inside = SchemaAncestors {
             layers: &layers,
             outer: position.ancestors,
         };
-        let position = Position {
+        let position = SchemaPosition {
             ancestors: Some(&inside),
             ..position
         };
         let (alternative, mut nullable) = match self.alternatives(merged, position) {
-            Alternatives::Type(ty) => (Some(ty), true),
-            Alternatives::None { nullable } => (None, nullable),
+            SchemaAlternatives::Type(ty) => (Some(ty), true),
+            SchemaAlternatives::None { nullable } => (None, nullable),
         };
         let kinds = self.kinds(merged, position.path);
         nullable = match &kinds {
@@ -214,10 +214,10 @@ const KINDS: [&str; 7] = [
 ];
 
 /// The types that a `type` keyword names.
-pub(super) fn kinds(node: &Node) -> Vec<&str> {
+pub(super) fn kinds(node: &DocumentNode) -> Vec<&str> {
     match &node.kind {
-        NodeKind::Text(kind) => vec![kind],
-        NodeKind::List(items) => items.iter().filter_map(Node::text).collect(),
+        DocumentValue::Text(kind) => vec![kind],
+        DocumentValue::List(items) => items.iter().filter_map(DocumentNode::text).collect(),
         _ => Vec::new(),
     }
 }

@@ -1,8 +1,8 @@
 //! Reads the quality checks and relationships of ODCS.
 
-use super::document::Shared;
+use super::document::SharedProperties;
 use super::{own_parts, reference};
-use crate::document::{DocumentReader, Node, Object};
+use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::import::key;
 use crate::{pattern, text};
 use runi_model::contract::{Contract, Field, OnFail, Reference, Rule};
@@ -12,7 +12,7 @@ use serde_json::Value;
 /// Reads a quality check of a dataset.
 pub(super) fn quality(
     reader: &mut DocumentReader,
-    quality: &mut Object<'_>,
+    quality: &mut TrackedObject<'_>,
     contract: &mut Contract,
 ) {
     let columns = arguments(quality, "properties");
@@ -46,14 +46,14 @@ fn policy(value: Option<&Value>) -> Option<OnFail> {
 /// Reads a quality check of a property.
 pub(super) fn field_quality(
     reader: &mut DocumentReader,
-    quality: &mut Object<'_>,
+    quality: &mut TrackedObject<'_>,
     field: &mut Field,
 ) {
     let values = arguments(quality, "validValues");
     let ours = quality
         .node("arguments")
         .and_then(|arguments| arguments.get("pattern"))
-        .and_then(Node::text)
+        .and_then(DocumentNode::text)
         .and_then(pattern::from_ecma);
     match metric(quality).as_str() {
         _ if !allows_no_invalid_rows(quality) => drop_quality(reader, quality),
@@ -77,11 +77,11 @@ pub(super) fn field_quality(
     }
 }
 
-fn metric(quality: &mut Object<'_>) -> String {
+fn metric(quality: &mut TrackedObject<'_>) -> String {
     let metric = quality
         .node("metric")
         .or_else(|| quality.node("rule"))
-        .and_then(Node::text)
+        .and_then(DocumentNode::text)
         .unwrap_or_default();
     // ODCS 3.0 has other names for the same metrics.
     match metric {
@@ -92,27 +92,27 @@ fn metric(quality: &mut Object<'_>) -> String {
     }
 }
 
-fn allows_no_invalid_rows(quality: &mut Object<'_>) -> bool {
+fn allows_no_invalid_rows(quality: &mut TrackedObject<'_>) -> bool {
     quality
         .node("mustBe")
-        .and_then(Node::scalar)
+        .and_then(DocumentNode::scalar)
         .is_some_and(|count| count == "0" || count == "0.0")
 }
 
-fn arguments(quality: &mut Object<'_>, name: &str) -> Vec<String> {
+fn arguments(quality: &mut TrackedObject<'_>, name: &str) -> Vec<String> {
     let Some(arguments) = quality.node("arguments") else {
         return Vec::new();
     };
     arguments
         .get(name)
-        .and_then(Node::list)
+        .and_then(DocumentNode::list)
         .unwrap_or_default()
         .iter()
-        .filter_map(Node::scalar)
+        .filter_map(DocumentNode::scalar)
         .collect()
 }
 
-fn drop_quality(reader: &mut DocumentReader, quality: &mut Object<'_>) {
+fn drop_quality(reader: &mut DocumentReader, quality: &mut TrackedObject<'_>) {
     let kind = quality
         .text(reader, "type")
         .unwrap_or_else(|| "library".to_owned());
@@ -141,10 +141,10 @@ fn drop_quality(reader: &mut DocumentReader, quality: &mut Object<'_>) {
 /// Reads a relationship that starts at a column of this contract.
 pub(super) fn relationship(
     reader: &mut DocumentReader,
-    relationship: &mut Object<'_>,
+    relationship: &mut TrackedObject<'_>,
     from: Option<String>,
     contract: &mut Contract,
-    shared: &Shared,
+    shared: &SharedProperties,
 ) {
     let resolve = |path: &str| {
         shared
@@ -155,7 +155,7 @@ pub(super) fn relationship(
     };
     let to = relationship
         .node("to")
-        .and_then(Node::scalar)
+        .and_then(DocumentNode::scalar)
         .map(|to| resolve(&to));
     // Either `dataset.column` or only a column, whose name can also contain dots.
     let column = from
@@ -198,7 +198,7 @@ pub(super) fn relationship(
 /// Drops references that the compiler would reject. References that Runi exported itself are kept.
 pub(super) fn references(
     reader: &mut DocumentReader,
-    schema: &Node,
+    schema: &DocumentNode,
     contracts: &mut [Contract],
     verbatim: &[bool],
 ) {

@@ -1,7 +1,7 @@
 //! Reads an ODCS document: its kind, version, team, descriptions and service levels.
 
 use super::{FORMAT, PREFIX, check, dataset, own_parts};
-use crate::document::{DocumentReader, Node, Object};
+use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::error::ImportError;
 use crate::text;
 use runi_model::contract::{Contract, Freshness, Owner};
@@ -11,7 +11,7 @@ use std::collections::HashMap;
 
 /// The properties of the document that apply to all of its contracts.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct SharedProperties {
     pub(super) version: Option<Version>,
     pub(super) owner: Option<Owner>,
     pub(super) prose: Vec<String>,
@@ -19,7 +19,10 @@ pub(super) struct Shared {
     pub(super) ids: HashMap<String, String>,
 }
 
-pub(super) fn read(reader: &mut DocumentReader, root: &Node) -> Result<Vec<Contract>, ImportError> {
+pub(super) fn read(
+    reader: &mut DocumentReader,
+    root: &DocumentNode,
+) -> Result<Vec<Contract>, ImportError> {
     let Some(mut document) = reader.object("", root) else {
         return Ok(Vec::new());
     };
@@ -31,7 +34,7 @@ pub(super) fn read(reader: &mut DocumentReader, root: &Node) -> Result<Vec<Contr
             None,
         ));
     };
-    let shared = Shared {
+    let shared = SharedProperties {
         version: version(reader, &mut document),
         owner: owner(reader, &mut document),
         prose: description(reader, &mut document),
@@ -95,8 +98,8 @@ fn loss(key: &str) -> String {
 }
 
 /// Checks that the kind and version of the document are supported.
-fn kind(reader: &mut DocumentReader, document: &mut Object<'_>) -> Result<(), ImportError> {
-    let refuse = |node: Option<&Node>, message: String| {
+fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result<(), ImportError> {
+    let refuse = |node: Option<&DocumentNode>, message: String| {
         let line = node.map(|node| node.line).filter(|line| *line > 0);
         Err(ImportError::unreadable(FORMAT, message, line))
     };
@@ -142,14 +145,14 @@ fn kind(reader: &mut DocumentReader, document: &mut Object<'_>) -> Result<(), Im
 }
 
 /// Reports the name, id and status of the document as losses, unless its only dataset has the same name.
-fn identity(reader: &mut DocumentReader, document: &mut Object<'_>, schema: &Node) {
+fn identity(reader: &mut DocumentReader, document: &mut TrackedObject<'_>, schema: &DocumentNode) {
     let (name, id) = (document.node("name"), document.node("id"));
     let items = schema.list().unwrap_or_default();
     let only = items
         .first()
         .filter(|_| items.len() == 1)
         .and_then(|item| item.get("name"))
-        .and_then(Node::scalar);
+        .and_then(DocumentNode::scalar);
     for (key, node) in [("name", name), ("id", id)] {
         if let Some(node) = node.filter(|node| node.scalar() != only) {
             reader.add_loss(key, node, format!("the document's `{key}` is dropped: each dataset becomes a contract with its own name"));
@@ -168,7 +171,7 @@ fn identity(reader: &mut DocumentReader, document: &mut Object<'_>, schema: &Nod
     }
 }
 
-fn version(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<Version> {
+fn version(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Option<Version> {
     let node = document.node("version")?;
     let written = document.text(reader, "version")?;
     let numbers = written.trim().trim_start_matches('v');
@@ -184,7 +187,7 @@ fn version(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<Ver
     version
 }
 
-fn owner(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<Owner> {
+fn owner(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Option<Owner> {
     let contact = contact(reader, document);
     let name = match document.node("team") {
         Some(node) if node.list().is_some() => member(reader, node),
@@ -211,12 +214,12 @@ fn owner(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<Owner
 }
 
 /// Before ODCS 3.1, a team was a list of members. This takes the owner, or else the first member.
-fn member(reader: &mut DocumentReader, team: &Node) -> Option<String> {
+fn member(reader: &mut DocumentReader, team: &DocumentNode) -> Option<String> {
     let members = team.list().unwrap_or_default();
-    let owns = |member: &&Node| {
+    let owns = |member: &&DocumentNode| {
         member
             .get("role")
-            .and_then(Node::text)
+            .and_then(DocumentNode::text)
             .is_some_and(|role| role.eq_ignore_ascii_case("owner"))
     };
     let chosen = members.iter().find(owns).or_else(|| members.first());
@@ -235,11 +238,11 @@ fn member(reader: &mut DocumentReader, team: &Node) -> Option<String> {
     chosen
         .get("username")
         .or_else(|| chosen.get("name"))
-        .and_then(Node::scalar)
+        .and_then(DocumentNode::scalar)
 }
 
 /// The first support channel. All others are reported as losses.
-fn contact(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<String> {
+fn contact(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Option<String> {
     let mut contact = None;
     for mut support in document.objects(reader, "support") {
         if contact.is_some() {
@@ -271,7 +274,7 @@ fn contact(reader: &mut DocumentReader, document: &mut Object<'_>) -> Option<Str
 }
 
 /// Purpose, usage and limitations, as paragraphs.
-fn description(reader: &mut DocumentReader, document: &mut Object<'_>) -> Vec<String> {
+fn description(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Vec<String> {
     let Some(mut description) = document.object(reader, "description") else {
         return Vec::new();
     };
@@ -291,8 +294,8 @@ fn description(reader: &mut DocumentReader, document: &mut Object<'_>) -> Vec<St
     prose
 }
 
-fn ids(schema: &Node) -> HashMap<String, String> {
-    let word = |node: &Node, key: &str| node.get(key).and_then(Node::scalar);
+fn ids(schema: &DocumentNode) -> HashMap<String, String> {
+    let word = |node: &DocumentNode, key: &str| node.get(key).and_then(DocumentNode::scalar);
     let mut ids = HashMap::new();
     for object in schema.list().unwrap_or_default() {
         let Some(name) = word(object, "name") else {
@@ -301,7 +304,7 @@ fn ids(schema: &Node) -> HashMap<String, String> {
         let id = word(object, "id").unwrap_or_else(|| name.clone());
         for property in object
             .get("properties")
-            .and_then(Node::list)
+            .and_then(DocumentNode::list)
             .unwrap_or_default()
         {
             let Some(column) = word(property, "name") else {
@@ -320,7 +323,7 @@ fn ids(schema: &Node) -> HashMap<String, String> {
 /// Reads `retention`, and `latency` or `freshness` of a timestamp. All other service levels are reported as losses.
 fn service_level(
     reader: &mut DocumentReader,
-    property: &mut Object<'_>,
+    property: &mut TrackedObject<'_>,
     default: Option<&str>,
     contracts: &mut [Contract],
 ) {
@@ -328,7 +331,7 @@ fn service_level(
     let element = property
         .text(reader, "element")
         .or_else(|| default.map(str::to_owned));
-    let value = property.node("value").and_then(Node::scalar);
+    let value = property.node("value").and_then(DocumentNode::scalar);
     let unit = property.text(reader, "unit").unwrap_or_default();
     let within = value.as_deref().and_then(|value| duration(value, &unit));
     let target = element

@@ -11,11 +11,11 @@ mod property;
 pub(crate) use physical::{NUMBER_FORMATS, logical};
 
 use super::Input;
-use crate::document::{DocumentReader, Node, Object};
+use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::error::ImportError;
 use crate::loss::Imported;
 use crate::{parts, text};
-use document::Shared;
+use document::SharedProperties;
 use runi_model::contract::{Contract, Reference};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::interop::foreign_type;
@@ -32,7 +32,7 @@ pub(crate) const PREFIX: &str = "runi.";
 /// The text is not valid YAML or JSON, is not an ODCS 3 document, has values of the wrong type, or lacks a requested dataset.
 pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let source = super::text(FORMAT, input.bytes)?;
-    let root = Node::yaml(FORMAT, &source)?;
+    let root = DocumentNode::yaml(FORMAT, &source)?;
     let mut reader = DocumentReader::default();
     let contracts = document::read(&mut reader, &root)?;
     let mut imported = reader.finish(input.name, &source, contracts)?;
@@ -65,14 +65,14 @@ pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
 
 /// Imports a document that an export has just built, and that therefore has no errors.
 pub(crate) fn import_exported(root: &Value) -> Vec<Contract> {
-    document::read(&mut DocumentReader::default(), &Node::from(root)).unwrap_or_default()
+    document::read(&mut DocumentReader::default(), &DocumentNode::from(root)).unwrap_or_default()
 }
 
 /// Converts a dataset to a contract. Also returns whether Runi exported its references itself.
 fn dataset(
     reader: &mut DocumentReader,
-    mut object: Object<'_>,
-    shared: &Shared,
+    mut object: TrackedObject<'_>,
+    shared: &SharedProperties,
 ) -> Option<(Contract, bool)> {
     let Some(written) = object.text(reader, "name") else {
         reader.invalid(&object.at, object.node, "`name` is missing");
@@ -115,7 +115,7 @@ fn dataset(
         check::quality(reader, &mut quality, &mut contract);
     }
     for mut relationship in object.objects(reader, "relationships") {
-        let from = relationship.node("from").and_then(Node::scalar);
+        let from = relationship.node("from").and_then(DocumentNode::scalar);
         check::relationship(reader, &mut relationship, from, &mut contract, shared);
     }
     let own = own_parts(reader, &mut object);
@@ -126,7 +126,7 @@ fn dataset(
     Some((contract, own.contains_key("references")))
 }
 
-fn physical_losses(reader: &mut DocumentReader, object: &mut Object<'_>, name: &str) {
+fn physical_losses(reader: &mut DocumentReader, object: &mut TrackedObject<'_>, name: &str) {
     if let Some(physical) = object
         .node("physicalName")
         .filter(|node| node.text() != Some(name))
@@ -158,7 +158,7 @@ fn physical_losses(reader: &mut DocumentReader, object: &mut Object<'_>, name: &
 }
 
 /// Returns Runi's own custom properties. All others are reported as losses.
-fn own_parts(reader: &mut DocumentReader, object: &mut Object<'_>) -> Map<String, Value> {
+fn own_parts(reader: &mut DocumentReader, object: &mut TrackedObject<'_>) -> Map<String, Value> {
     let mut own = Map::new();
     for mut property in object.objects(reader, "customProperties") {
         let (Some(name), value) = (property.text(reader, "property"), property.node("value"))
@@ -173,7 +173,10 @@ fn own_parts(reader: &mut DocumentReader, object: &mut Object<'_>) -> Map<String
         match name.strip_prefix(PREFIX) {
             // Null is a valid value: `runi.required` can be a rule without a policy of its own.
             Some(part) => {
-                own.insert(part.to_owned(), value.map_or(Value::Null, Node::to_value));
+                own.insert(
+                    part.to_owned(),
+                    value.map_or(Value::Null, DocumentNode::to_value),
+                );
             }
             None => reader.add_loss(
                 &property.at,

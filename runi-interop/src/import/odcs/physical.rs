@@ -1,12 +1,12 @@
 //! Converts types: `logicalType` with its options, and `physicalType`, which differs from server to server.
 
-use crate::document::{DocumentReader, Node, Object};
+use crate::document::{DocumentNode, DocumentReader, TrackedObject};
 use crate::text;
 use runi_model::text::quoted;
 use runi_model::types::{DataType, TimeUnit};
 
 /// The type of a property or an item. An unknown type becomes `string`, which is reported as a loss.
-pub(super) fn data_type(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType {
+pub(super) fn data_type(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> DataType {
     let logical = property.text(reader, "logicalType");
     let physical = property.text(reader, "physicalType").unwrap_or_default();
     let own = runi_lang::lower::parse_type(&physical);
@@ -31,7 +31,7 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut Object<'_>) 
     let option = |name: &str| {
         options
             .and_then(|options| options.get(name))
-            .and_then(Node::scalar)
+            .and_then(DocumentNode::scalar)
     };
     let Some(logical) = logical else {
         return own.or(foreign).unwrap_or_else(|| {
@@ -177,7 +177,7 @@ fn timestamp(foreign: Option<DataType>, zoned: Option<&str>, zone: Option<String
     }
 }
 
-fn structure(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType {
+fn structure(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> DataType {
     let mut parts: Vec<(String, DataType)> = Vec::new();
     for mut part in property.objects(reader, "properties") {
         let name = part
@@ -210,7 +210,7 @@ fn structure(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType
     DataType::Struct(parts)
 }
 
-fn map(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType {
+fn map(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> DataType {
     let mut definition = property.object(reader, "map");
     let mut side =
         |key: &'static str| match definition.as_mut().and_then(|map| map.object(reader, key)) {
@@ -228,14 +228,14 @@ fn map(reader: &mut DocumentReader, property: &mut Object<'_>) -> DataType {
 }
 
 /// The type of a nested property. Everything else about it is lost, since only top-level fields have rules.
-fn nested(reader: &mut DocumentReader, mut property: Object<'_>) -> DataType {
+fn nested(reader: &mut DocumentReader, mut property: TrackedObject<'_>) -> DataType {
     let ty = data_type(reader, &mut property);
     part_losses(reader, &mut property);
     ty
 }
 
 /// Reports the losses below a property whose whole type is already known.
-fn below(reader: &mut DocumentReader, property: &mut Object<'_>) {
+fn below(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) {
     let mut below = property.objects(reader, "properties");
     below.extend(property.object(reader, "items"));
     if let Some(mut map) = property.object(reader, "map") {
@@ -251,10 +251,12 @@ fn below(reader: &mut DocumentReader, property: &mut Object<'_>) {
     }
 }
 
-fn part_losses(reader: &mut DocumentReader, property: &mut Object<'_>) {
+fn part_losses(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) {
     const OF_TYPES: [&str; 3] = ["format", "timezone", "defaultTimezone"];
     property.text(reader, "name");
-    let options = property.node("logicalTypeOptions").and_then(Node::entries);
+    let options = property
+        .node("logicalTypeOptions")
+        .and_then(DocumentNode::entries);
     let mut dropped: Vec<&str> = options
         .into_iter()
         .flat_map(|options| options.iter().map(|(key, _)| key))

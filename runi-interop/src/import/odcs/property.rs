@@ -1,8 +1,8 @@
 //! Converts a property of ODCS to a field.
 
-use super::document::Shared;
+use super::document::SharedProperties;
 use super::{PREFIX, check, own_parts, physical};
-use crate::document::{DocumentReader, Node, NodeKind, Object};
+use crate::document::{DocumentNode, DocumentReader, DocumentValue, TrackedObject};
 use crate::import;
 use crate::{parts, pattern, text};
 use runi_model::contract::{Classification, Contract, FORMATS, Field, Rule, ValueRange};
@@ -13,10 +13,10 @@ use runi_model::types::DataType;
 /// primary key, with their positions in the key.
 pub(super) fn property(
     reader: &mut DocumentReader,
-    mut property: Object<'_>,
+    mut property: TrackedObject<'_>,
     contract: &mut Contract,
     columns: &mut Vec<(i64, String)>,
-    shared: &Shared,
+    shared: &SharedProperties,
 ) {
     let Some(written) = property.text(reader, "name") else {
         reader.invalid(&property.at, property.node, "`name` is missing");
@@ -96,7 +96,7 @@ pub(super) fn property(
 
 fn key(
     reader: &mut DocumentReader,
-    property: &mut Object<'_>,
+    property: &mut TrackedObject<'_>,
     name: &str,
     columns: &mut Vec<(i64, String)>,
 ) {
@@ -104,7 +104,7 @@ fn key(
     // In ODCS, -1 means that there is no position.
     let position = property
         .node("primaryKeyPosition")
-        .and_then(Node::scalar)
+        .and_then(DocumentNode::scalar)
         .and_then(|text| text.parse().ok())
         .filter(|n: &i64| *n >= 0);
     if primary {
@@ -112,7 +112,11 @@ fn key(
     }
 }
 
-fn classification(reader: &mut DocumentReader, property: &mut Object<'_>, field: &mut Field) {
+fn classification(
+    reader: &mut DocumentReader,
+    property: &mut TrackedObject<'_>,
+    field: &mut Field,
+) {
     let Some(node) = property.node("classification") else {
         return;
     };
@@ -133,13 +137,13 @@ fn classification(reader: &mut DocumentReader, property: &mut Object<'_>, field:
 /// `logicalTypeOptions`: bounds, lengths, patterns, formats.
 fn options(
     reader: &mut DocumentReader,
-    property: &mut Object<'_>,
+    property: &mut TrackedObject<'_>,
     field: &mut Field,
     rules: &mut Vec<Rule>,
 ) {
     let physical = property
         .node("physicalType")
-        .and_then(Node::scalar)
+        .and_then(DocumentNode::scalar)
         .unwrap_or_default();
     let implied = physical::length(&physical).filter(|_| field.ty == DataType::String);
     let Some(mut options) = property.object(reader, "logicalTypeOptions") else {
@@ -199,7 +203,12 @@ fn options(
     options.finish(reader);
 }
 
-fn format(reader: &mut DocumentReader, options: &Object<'_>, format: &str, field: &mut Field) {
+fn format(
+    reader: &mut DocumentReader,
+    options: &TrackedObject<'_>,
+    format: &str,
+    field: &mut Field,
+) {
     const ISO: [&str; 6] = [
         "yyyy-MM-dd",
         "HH:mm:ss",
@@ -227,7 +236,7 @@ fn format(reader: &mut DocumentReader, options: &Object<'_>, format: &str, field
 /// Bounds that are all inclusive or all exclusive become a `@range`. If they are mixed, the exclusive ones become rules.
 fn bounds(
     reader: &mut DocumentReader,
-    options: &mut Object<'_>,
+    options: &mut TrackedObject<'_>,
     field: &mut Field,
     rules: &mut Vec<Rule>,
 ) {
@@ -237,15 +246,16 @@ fn bounds(
         options.bound(reader, "maximum", dates),
     );
     // In ODCS 3.0, the exclusive bounds were flags for the other two.
-    let flag = |options: &mut Object<'_>, key| {
+    let flag = |options: &mut TrackedObject<'_>, key| {
         options
             .node(key)
-            .is_some_and(|node| node.kind == NodeKind::Bool(true))
+            .is_some_and(|node| node.kind == DocumentValue::Bool(true))
     };
-    let bound = |reader: &mut DocumentReader, options: &mut Object<'_>, key| match options.node(key)
+    let bound = |reader: &mut DocumentReader, options: &mut TrackedObject<'_>, key| match options
+        .node(key)
     {
-        Some(Node {
-            kind: NodeKind::Bool(_),
+        Some(DocumentNode {
+            kind: DocumentValue::Bool(_),
             ..
         }) => None,
         _ => options.bound(reader, key, dates),
@@ -296,13 +306,13 @@ fn bounds(
 /// Reads `enum` (ODCS 3.2): text becomes an enum type, all other types get a rule.
 fn values(
     reader: &mut DocumentReader,
-    property: &mut Object<'_>,
+    property: &mut TrackedObject<'_>,
     field: &mut Field,
     rules: &mut Vec<Rule>,
 ) {
     let mut values: Vec<String> = Vec::new();
     for mut entry in property.objects(reader, "enum") {
-        match entry.node("value").and_then(Node::scalar) {
+        match entry.node("value").and_then(DocumentNode::scalar) {
             Some(value) if !value.contains(['\n', '\r']) => {
                 if !values.contains(&value) {
                     values.push(value);

@@ -12,13 +12,13 @@ use std::path::{Component, Path, PathBuf};
 pub(super) const GIVEN: &str = "given.proto";
 
 /// Finds files by the paths in `import` statements.
-pub(super) struct Files {
+pub(super) struct ProtoFileResolver {
     text: String,
     /// The directories that are searched for imported files.
     roots: Vec<PathBuf>,
 }
 
-impl Files {
+impl ProtoFileResolver {
     /// `name` is the path as the user wrote it. Directories above its first one are not searched.
     pub(super) fn new(text: &str, path: Option<&Path>, name: &str) -> Self {
         let within = Path::new(name)
@@ -41,7 +41,7 @@ impl Files {
     }
 }
 
-impl FileResolver for Files {
+impl FileResolver for ProtoFileResolver {
     fn open_file(&self, name: &str) -> Result<File, Error> {
         if name == GIVEN {
             return File::from_source(name, &self.text);

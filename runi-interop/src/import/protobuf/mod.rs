@@ -13,7 +13,7 @@ use crate::import::{
 use crate::loss::{Imported, Loss};
 use crate::names::{self, UniqueNames};
 use crate::text;
-use files::{Files, GIVEN};
+use files::{GIVEN, ProtoFileResolver};
 use prost_reflect::{
     Cardinality, EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax,
     Value,
@@ -32,7 +32,8 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
     check_schema_size(FORMAT, text.len())?;
     files::check_nesting(&text)?;
-    let mut compiler = Compiler::with_file_resolver(Files::new(&text, input.path, input.name));
+    let mut compiler =
+        Compiler::with_file_resolver(ProtoFileResolver::new(&text, input.path, input.name));
     compiler.include_source_info(true);
     if let Err(error) = compiler.open_file(GIVEN) {
         let line = line(&error, &text);

@@ -1,8 +1,8 @@
 //! Reads doc comments, `#[serde(…)]` and `#[runi(…)]`.
 
-use super::case::Case;
+use super::case::RenameRule;
 use super::range;
-use crate::import::code::{self, Annotation, KeywordValue, Meaning};
+use crate::import::code::{self, AnnotationKind, CodeAnnotation, KeywordValue};
 use proc_macro2::{Delimiter, Span, TokenStream, TokenTree};
 use runi_lang::syntax::write;
 use runi_model::diagnostic::{Diagnostic, Place};
@@ -11,7 +11,7 @@ use runi_model::diagnostics::interop::{FOREIGN_VALUE, foreign_value};
 #[derive(Default)]
 pub(super) struct TypeAttributes {
     pub(super) doc: String,
-    pub(super) case: Option<Case>,
+    pub(super) case: Option<RenameRule>,
     /// Whether all fields are optional.
     pub(super) default: bool,
     pub(super) transparent: bool,
@@ -20,7 +20,7 @@ pub(super) struct TypeAttributes {
     /// Whether variants are serialized as numbers.
     pub(super) numbers: bool,
     pub(super) name: Option<String>,
-    pub(super) annotations: Vec<Annotation>,
+    pub(super) annotations: Vec<CodeAnnotation>,
 }
 
 /// The attributes of a field or a variant.
@@ -32,7 +32,7 @@ pub(super) struct FieldAttributes {
     pub(super) flatten: bool,
     pub(super) optional: bool,
     pub(super) default: bool,
-    pub(super) annotations: Vec<Annotation>,
+    pub(super) annotations: Vec<CodeAnnotation>,
 }
 
 impl TypeAttributes {
@@ -69,9 +69,9 @@ impl TypeAttributes {
                         "`#[serde(into = …)]` must contain the name of a type",
                     )),
                 },
-                "deny_unknown_fields" => out
-                    .annotations
-                    .push(word.annotation(Meaning::Contract("@drift(extra=fail)".to_owned()))),
+                "deny_unknown_fields" => out.annotations.push(
+                    word.annotation(AnnotationKind::Contract("@drift(extra=fail)".to_owned())),
+                ),
                 _ => {}
             }
         }
@@ -81,7 +81,7 @@ impl TypeAttributes {
                     out.annotations.push(word.annotation(word.rule()))
                 }
                 (name, value) => match code::contract_keyword(name, &value) {
-                    Meaning::Name(name) => out.name = Some(name),
+                    AnnotationKind::Name(name) => out.name = Some(name),
                     meaning => out.annotations.push(word.annotation(meaning)),
                 },
             }
@@ -113,7 +113,8 @@ impl FieldAttributes {
                     Some(function) => {
                         out.optional = true;
                         let loss = format!("the default is dropped: `{function}` computes it");
-                        out.annotations.push(word.annotation(Meaning::Loss(loss)));
+                        out.annotations
+                            .push(word.annotation(AnnotationKind::Loss(loss)));
                     }
                 },
                 "alias" => {
@@ -130,9 +131,10 @@ impl FieldAttributes {
                         "the serialization by `{}` is ignored",
                         word.text().unwrap_or_default()
                     );
-                    out.annotations.push(word.annotation(Meaning::Loss(loss)));
+                    out.annotations
+                        .push(word.annotation(AnnotationKind::Loss(loss)));
                 }
-                "other" => out.annotations.push(word.annotation(Meaning::Loss(
+                "other" => out.annotations.push(word.annotation(AnnotationKind::Loss(
                     "`#[serde(other)]` is dropped: contracts reject unknown values".to_owned(),
                 ))),
                 _ => {}
@@ -150,14 +152,15 @@ impl FieldAttributes {
                         .and_then(|sql| sql.strip_suffix('"'))
                         .unwrap_or(sql);
                     out.annotations
-                        .push(word.annotation(Meaning::Tag(format!("@default({sql})"))));
+                        .push(word.annotation(AnnotationKind::Tag(format!("@default({sql})"))));
                 }
                 ("enum" | "values", KeywordValue::Args(args)) => {
                     let values = args
                         .split(", ")
                         .map(|value| value.trim_matches('"').to_owned())
                         .collect();
-                    out.annotations.push(word.annotation(Meaning::Enum(values)));
+                    out.annotations
+                        .push(word.annotation(AnnotationKind::Enum(values)));
                 }
                 (name, value) => out
                     .annotations
@@ -168,9 +171,9 @@ impl FieldAttributes {
     }
 }
 
-fn case(path: &str, text: &str, span: Span, problems: &mut Vec<Diagnostic>) -> Option<Case> {
-    let known: Vec<&str> = Case::ALL.iter().map(|(name, _)| *name).collect();
-    let found = Case::ALL
+fn case(path: &str, text: &str, span: Span, problems: &mut Vec<Diagnostic>) -> Option<RenameRule> {
+    let known: Vec<&str> = RenameRule::ALL.iter().map(|(name, _)| *name).collect();
+    let found = RenameRule::ALL
         .iter()
         .find(|(name, _)| *name == text)
         .map(|(_, case)| *case);
@@ -302,8 +305,8 @@ fn plain_text(tokens: &[TokenTree]) -> (String, bool) {
 }
 
 impl AttributeItem {
-    fn annotation(&self, meaning: Meaning) -> Annotation {
-        Annotation {
+    fn annotation(&self, meaning: AnnotationKind) -> CodeAnnotation {
+        CodeAnnotation {
             meaning,
             range: range(self.span),
         }
@@ -332,7 +335,7 @@ impl AttributeItem {
     }
 
     /// `rule("title", "expression", on_fail = warn)`.
-    fn rule(&self) -> Meaning {
+    fn rule(&self) -> AnnotationKind {
         let items = self.args.as_ref().map(split_arguments).unwrap_or_default();
         let args: Vec<(String, String)> = items
             .iter()
@@ -351,9 +354,11 @@ impl AttributeItem {
         match unnamed.as_slice() {
             [title, sql] => {
                 let title = write::text(&write::words(title)).unwrap_or_default();
-                Meaning::Contract(format!("@rule{policy} {title}: {}", write::words(sql)))
+                AnnotationKind::Contract(format!("@rule{policy} {title}: {}", write::words(sql)))
             }
-            rest => Meaning::Contract(format!("@rule{policy} {}", write::words(&rest.join(" ")))),
+            rest => {
+                AnnotationKind::Contract(format!("@rule{policy} {}", write::words(&rest.join(" "))))
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Converts names for `rename_all`, by the rules of `serde_derive`.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Case {
+pub(super) enum RenameRule {
     Lower,
     Upper,
     Pascal,
@@ -12,7 +12,7 @@ pub(super) enum Case {
     ScreamingKebab,
 }
 
-impl Case {
+impl RenameRule {
     /// All cases, with their names in `rename_all`.
     pub(super) const ALL: &'static [(&'static str, Self)] = &[
         ("lowercase", Self::Lower),
@@ -73,13 +73,13 @@ fn change_first(name: &str, change: fn(&char) -> char) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Case;
+    use super::RenameRule;
 
     /// The table of serde's own tests.
     #[test]
     fn names_are_converted_like_serde() {
-        let all = |of: &dyn Fn(Case) -> String| {
-            Case::ALL
+        let all = |of: &dyn Fn(RenameRule) -> String| {
+            RenameRule::ALL
                 .iter()
                 .map(|(_, case)| of(*case))
                 .collect::<Vec<_>>()

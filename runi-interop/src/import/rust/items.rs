@@ -8,13 +8,13 @@ const MAX_DEPTH: usize = 100;
 const MAX_TOKENS: usize = 4_000;
 
 /// A declaration of a type.
-pub(super) enum Item {
+pub(super) enum RustTypeItem {
     Struct(syn::ItemStruct),
     Enum(syn::ItemEnum),
     Type(syn::ItemType),
 }
 
-impl Item {
+impl RustTypeItem {
     pub(super) fn name(&self) -> &Ident {
         match self {
             Self::Struct(item) => &item.ident,
@@ -28,7 +28,7 @@ impl Item {
 type SyntaxError = (Span, String);
 
 /// Finds all types that a file declares, including those in modules, except for tests. Also returns the names of types with an `impl Serialize`.
-pub(super) fn find(tokens: TokenStream) -> Result<(Vec<Item>, Vec<String>), SyntaxError> {
+pub(super) fn find(tokens: TokenStream) -> Result<(Vec<RustTypeItem>, Vec<String>), SyntaxError> {
     let mut found = Vec::new();
     let mut serialized = Vec::new();
     // This is a loop, not a recursion, since modules can be nested to any depth.
@@ -74,9 +74,9 @@ pub(super) fn find(tokens: TokenStream) -> Result<(Vec<Item>, Vec<String>), Synt
             let whole = std::mem::take(&mut item);
             angles = 0;
             match word.take().as_deref() {
-                Some("struct") => found.push(Item::Struct(parse(whole)?)),
-                Some("enum") => found.push(Item::Enum(parse(whole)?)),
-                Some("type") => found.push(Item::Type(parse(whole)?)),
+                Some("struct") => found.push(RustTypeItem::Struct(parse(whole)?)),
+                Some("enum") => found.push(RustTypeItem::Enum(parse(whole)?)),
+                Some("type") => found.push(RustTypeItem::Type(parse(whole)?)),
                 Some("mod") if !is_test(&whole) => {
                     if let Some(TokenTree::Group(group)) = whole.last() {
                         todo.push(group.stream());

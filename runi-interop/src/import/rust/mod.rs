@@ -9,10 +9,13 @@ mod items;
 mod types;
 
 use super::Input;
-use super::code::{self, Annotation, Decl, DeclKind, Lines, Meaning, Member, Source, SourceType};
+use super::code::{
+    self, AnnotationKind, CodeAnnotation, DeclKind, LineEnds, SourceDeclarations, SourceType,
+    StructMember, TypeDecl,
+};
 use crate::{ImportError, Imported};
 use attributes::{FieldAttributes, TypeAttributes};
-use items::Item;
+use items::RustTypeItem;
 use proc_macro2::{Span, TokenStream};
 use runi_model::diagnostic::{Diagnostic, Place, TextRange};
 use runi_model::diagnostics::interop::FOREIGN_UNREADABLE;
@@ -55,7 +58,7 @@ fn read(input: &Input<'_>) -> Result<Imported, ImportError> {
     let mut reader = RustReader {
         path: input.name,
         names,
-        source: Source::default(),
+        source: SourceDeclarations::default(),
     };
     for item in &found {
         let decl = reader.declaration(item);
@@ -68,7 +71,7 @@ fn read(input: &Input<'_>) -> Result<Imported, ImportError> {
         );
         code::replace_serialized_type(&mut reader.source, &name, text);
     }
-    code::resolve(reader.source, FORMAT, input, &Lines::new(&text))
+    code::resolve(reader.source, FORMAT, input, &LineEnds::new(&text))
 }
 
 fn unreadable(path: &str, span: Span, message: impl Into<String>) -> ImportError {
@@ -91,25 +94,25 @@ struct RustReader<'a> {
     path: &'a str,
     /// The names of all declared types. They take precedence over well-known types with the same name.
     names: BTreeSet<String>,
-    source: Source,
+    source: SourceDeclarations,
 }
 
 impl RustReader<'_> {
-    fn declaration(&mut self, item: &Item) -> Decl {
+    fn declaration(&mut self, item: &RustTypeItem) -> TypeDecl {
         let (attributes, generics) = match item {
-            Item::Struct(item) => (&item.attrs, &item.generics),
-            Item::Enum(item) => (&item.attrs, &item.generics),
-            Item::Type(item) => (&item.attrs, &item.generics),
+            RustTypeItem::Struct(item) => (&item.attrs, &item.generics),
+            RustTypeItem::Enum(item) => (&item.attrs, &item.generics),
+            RustTypeItem::Type(item) => (&item.attrs, &item.generics),
         };
         let attributes = TypeAttributes::read(self.path, attributes, &mut self.source.problems);
         let kind = match item {
             _ if has_parameters(generics) => DeclKind::Other("a generic type"),
             _ if let Some(ty) = &attributes.into => DeclKind::Alias(self.source_type(ty)),
-            Item::Struct(item) => self.struct_kind(item, &attributes),
-            Item::Enum(item) => self.enum_kind(item, &attributes),
-            Item::Type(item) => DeclKind::Alias(self.source_type(&item.ty)),
+            RustTypeItem::Struct(item) => self.struct_kind(item, &attributes),
+            RustTypeItem::Enum(item) => self.enum_kind(item, &attributes),
+            RustTypeItem::Type(item) => DeclKind::Alias(self.source_type(&item.ty)),
         };
-        Decl {
+        TypeDecl {
             name: item.name().unraw().to_string(),
             contract: attributes.name,
             range: range(item.name().span()),
@@ -170,7 +173,11 @@ impl RustReader<'_> {
         DeclKind::Enum(values)
     }
 
-    fn member(&mut self, field: &syn::Field, type_attributes: &TypeAttributes) -> Option<Member> {
+    fn member(
+        &mut self,
+        field: &syn::Field,
+        type_attributes: &TypeAttributes,
+    ) -> Option<StructMember> {
         let ident = field.ident.as_ref()?;
         let name = ident.unraw().to_string();
         // Tags contain the name of the column, so it must be known first.
@@ -190,15 +197,15 @@ impl RustReader<'_> {
         if has_default
             && !annotations
                 .iter()
-                .any(|annotation| matches!(annotation.meaning, Meaning::Default(_)))
+                .any(|annotation| matches!(annotation.meaning, AnnotationKind::Default(_)))
             && let Some(value) = default_value(&source_type)
         {
-            annotations.push(Annotation {
-                meaning: Meaning::Default(value.to_owned()),
+            annotations.push(CodeAnnotation {
+                meaning: AnnotationKind::Default(value.to_owned()),
                 range: range(ident.span()),
             });
         }
-        Some(Member {
+        Some(StructMember {
             column,
             renamed,
             name,

@@ -11,22 +11,22 @@ use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{self, CellRange, Csv, DateOrder, Location, Notation};
 use std::path::Path;
 
-pub(super) struct Detected {
+pub(super) struct DetectedFormat {
     pub(super) location: Location,
     /// For each column, how its texts become those that the guess of types knows.
-    pub(super) rewrites: Vec<Option<Rewrite>>,
+    pub(super) rewrites: Vec<Option<CellNormalizer>>,
     pub(super) remarks: Vec<String>,
 }
 
-pub(super) type Rewrite = fn(&Notation, &str) -> Option<String>;
+pub(super) type CellNormalizer = fn(&Notation, &str) -> Option<String>;
 
 /// `path` is absolute.
 pub(super) fn detect(
     format: Format,
     path: &Path,
     sheet: Option<&str>,
-) -> Result<Detected, ImportError> {
-    let mut found = Detected {
+) -> Result<DetectedFormat, ImportError> {
+    let mut found = DetectedFormat {
         location: Location::new(path.to_string_lossy(), ir::Format::json()),
         rewrites: Vec::new(),
         remarks: Vec::new(),
@@ -76,7 +76,7 @@ pub(super) fn detect(
     Ok(found)
 }
 
-impl Detected {
+impl DetectedFormat {
     /// Chooses the separators and the order of dates that the first batch of rows proves.
     fn add_notation(&mut self, path: &Path) -> Result<(), ImportError> {
         let (plain, columns) = (self.location.notation(), first_texts(&self.location, path)?);
@@ -155,11 +155,13 @@ impl Detected {
             () if (found.decimal_comma || found.thousands.is_some())
                 && fits(&is_number, &found, column) =>
             {
-                Some(notation::number as Rewrite)
+                Some(notation::number as CellNormalizer)
             }
             () if !fits(&is_date, &found, column) => None,
-            () if column.iter().any(|text| text.contains(':')) => Some(whole_timestamp as Rewrite),
-            () => Some(notation::timestamp as Rewrite),
+            () if column.iter().any(|text| text.contains(':')) => {
+                Some(whole_timestamp as CellNormalizer)
+            }
+            () => Some(notation::timestamp as CellNormalizer),
         };
         self.rewrites = texts(&found).iter().map(rewrite).collect();
         self.location.shape.notation = found;

@@ -1,8 +1,8 @@
 //! Guesses a contract from the statistics of a sample.
 
-use super::{Column, Sample, json, value};
+use super::{SampleStatistics, SampledColumn, json, value};
 use crate::import::{Input, Options, key};
-use crate::loss::{Imported, Note};
+use crate::loss::{ImportNote, Imported};
 use runi_model::contract::{Contract, Field};
 use runi_model::text::quoted;
 use runi_model::types::DataType;
@@ -20,7 +20,7 @@ const MIN_ENUM_ROWS: u64 = 200;
 const MAX_KEY_LENGTH: usize = 64;
 
 /// Guesses the contract of a sample.
-pub(super) fn guess(mut sample: Sample, name: &str, input: &Input<'_>) -> Imported {
+pub(super) fn guess(mut sample: SampleStatistics, name: &str, input: &Input<'_>) -> Imported {
     let mut contract = sample
         .declared
         .take()
@@ -30,9 +30,9 @@ pub(super) fn guess(mut sample: Sample, name: &str, input: &Input<'_>) -> Import
     }
     let nulls = null_words(&sample);
     let remarks = sample_remarks(&sample, &nulls, input.name);
-    let mut notes: Vec<Note> = remarks
+    let mut notes: Vec<ImportNote> = remarks
         .into_iter()
-        .map(|message| Note {
+        .map(|message| ImportNote {
             at: contract.name.clone(),
             message,
         })
@@ -49,7 +49,7 @@ pub(super) fn guess(mut sample: Sample, name: &str, input: &Input<'_>) -> Import
         if guess.is_unique {
             unique.push(&column.name);
         }
-        notes.push(Note {
+        notes.push(ImportNote {
             at: format!("{}.{}", contract.name, column.name),
             message: guess.remarks.join("; "),
         });
@@ -75,7 +75,7 @@ pub(super) fn guess(mut sample: Sample, name: &str, input: &Input<'_>) -> Import
 }
 
 /// The words that mean null in a CSV file.
-fn null_words(sample: &Sample) -> Vec<String> {
+fn null_words(sample: &SampleStatistics) -> Vec<String> {
     let mut nulls: Vec<String> = Vec::new();
     if sample.is_json {
         return nulls;
@@ -94,7 +94,7 @@ fn null_words(sample: &Sample) -> Vec<String> {
 }
 
 /// Remarks about the sample as a whole.
-fn sample_remarks(sample: &Sample, nulls: &[String], source: &str) -> Vec<String> {
+fn sample_remarks(sample: &SampleStatistics, nulls: &[String], source: &str) -> Vec<String> {
     let rows = sample.rows;
     let read = if sample.is_partial {
         format!("the first {rows} rows")
@@ -133,8 +133,8 @@ struct GuessedField {
 
 /// Guesses a field. `declared` is the field in the schema of the file, if it has one.
 fn guess_field(
-    sample: &Sample,
-    column: &Column,
+    sample: &SampleStatistics,
+    column: &SampledColumn,
     declared: Option<&Field>,
     nulls: &[String],
     options: &Options,

@@ -1,7 +1,7 @@
 //! Reads samples in JSON, with one object per line. The engine converts arrays and documents to such lines.
 
-use super::shape::Shape;
-use super::{Column, Sample, limit_memory};
+use super::shape::JsonShape;
+use super::{SampleStatistics, SampledColumn, limit_memory};
 use crate::error::ImportError;
 use crate::import::MAX_FIELDS;
 use runi_engine::error::EngineError;
@@ -27,15 +27,19 @@ pub(super) struct JsonTypes {
     booleans: u64,
     nested: u64,
     /// The types of all objects and arrays.
-    shape: Shape,
+    shape: JsonShape,
 }
 
 /// Reads a file line by line.
-pub(super) fn read(path: &Path, shape: &FileShape, limit: u64) -> Result<Sample, ImportError> {
+pub(super) fn read(
+    path: &Path,
+    shape: &FileShape,
+    limit: u64,
+) -> Result<SampleStatistics, ImportError> {
     let mut lines = BufReader::with_capacity(1 << 20, converted(path, shape)?);
-    let mut sample = Sample {
+    let mut sample = SampleStatistics {
         is_json: true,
-        ..Sample::default()
+        ..SampleStatistics::default()
     };
     let mut positions: HashMap<String, usize> = HashMap::new();
     let mut nested_keys = MAX_FIELDS;
@@ -81,9 +85,9 @@ pub(super) fn read(path: &Path, shape: &FileShape, limit: u64) -> Result<Sample,
                         }
                         None => {
                             positions.insert(key.clone(), sample.columns.len());
-                            sample.columns.push(Column {
+                            sample.columns.push(SampledColumn {
                                 name: key,
-                                ..Column::default()
+                                ..SampledColumn::default()
                             });
                             sample.columns.len() - 1
                         }
@@ -135,7 +139,7 @@ fn check_first_line(line: &[u8]) -> Result<(), ImportError> {
     }
 }
 
-fn add_value(column: &mut Column, value: Value, nested_keys: &mut usize) {
+fn add_value(column: &mut SampledColumn, value: Value, nested_keys: &mut usize) {
     match value {
         Value::Null => return,
         Value::Bool(value) => {
@@ -159,7 +163,7 @@ fn add_value(column: &mut Column, value: Value, nested_keys: &mut usize) {
 }
 
 /// Guesses the type of a JSON column, and returns remarks about it.
-pub(super) fn guess_type(column: &Column) -> (DataType, Vec<String>) {
+pub(super) fn guess_type(column: &SampledColumn) -> (DataType, Vec<String>) {
     let kinds = &column.json;
     let counts = [
         (kinds.texts, "strings"),

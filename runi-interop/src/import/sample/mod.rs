@@ -17,8 +17,8 @@ use crate::loss::{Imported, Loss};
 use crate::names;
 use ::arrow::array::{Array, ArrayRef, AsArray};
 use ::arrow::util::display::{ArrayFormatter, FormatOptions};
-use detect::{Detected, Rewrite};
-use profile::Profile;
+use detect::{CellNormalizer, DetectedFormat};
+use profile::ValueProfile;
 use runi_engine::connector::Connectors;
 use runi_engine::error::EngineError;
 use runi_engine::source::{Decoded, ReadOptions, SourceSpec};
@@ -31,11 +31,11 @@ use std::path::Path;
 
 /// The statistics of one column.
 #[derive(Debug, Default)]
-struct Column {
+struct SampledColumn {
     name: String,
     /// The type in the schema of the file, if it has one.
     declared: Option<DataType>,
-    profile: Profile,
+    profile: ValueProfile,
     /// Rows with a value.
     present: u64,
     /// For JSON, the number of values by type.
@@ -44,8 +44,8 @@ struct Column {
 
 /// The statistics of the whole sample.
 #[derive(Debug, Default)]
-struct Sample {
-    columns: Vec<Column>,
+struct SampleStatistics {
+    columns: Vec<SampledColumn>,
     rows: u64,
     malformed: u64,
     /// Whether some rows were not read.
@@ -101,10 +101,10 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
 fn read_with_engine(
     format: Format,
     full: &Path,
-    detected: &Detected,
+    detected: &DetectedFormat,
     limit: u64,
-) -> Result<Sample, ImportError> {
-    let (mut sample, location) = (Sample::default(), &detected.location);
+) -> Result<SampleStatistics, ImportError> {
+    let (mut sample, location) = (SampleStatistics::default(), &detected.location);
     let has_schema = matches!(format, Format::Parquet | Format::Arrow);
     if has_schema {
         let (declared, losses) = arrow::read_schema(format, full)?;
@@ -132,10 +132,10 @@ fn read_with_engine(
     for field in source.schema.fields() {
         let declared =
             has_schema.then(|| from_arrow(field.data_type()).unwrap_or(DataType::String));
-        sample.columns.push(Column {
+        sample.columns.push(SampledColumn {
             name: field.name().clone(),
             declared,
-            ..Column::default()
+            ..SampledColumn::default()
         });
     }
     if sample.columns.is_empty() {
@@ -183,8 +183,8 @@ fn read_with_engine(
 }
 
 /// Whether the names of the columns are values, which could be personal data. Years can be names, but not of the first column.
-fn is_row(columns: &[Column]) -> bool {
-    let is_value = |column: &Column| value::classify(&column.name) != value::ValueKind::Text;
+fn is_row(columns: &[SampledColumn]) -> bool {
+    let is_value = |column: &SampledColumn| value::classify(&column.name) != value::ValueKind::Text;
     columns.first().is_some_and(is_value)
         || columns
             .iter()
@@ -192,7 +192,7 @@ fn is_row(columns: &[Column]) -> bool {
 }
 
 /// Limits the memory of all columns together. The first columns have priority, because keys are usually among them.
-fn limit_memory(columns: &mut [Column]) {
+fn limit_memory(columns: &mut [SampledColumn]) {
     let mut left = profile::MAX_HASHES;
     for column in columns {
         left = column.profile.limit_hashes(left);
@@ -217,9 +217,9 @@ fn without_rules(contract: &Contract) -> Contract {
 }
 
 fn add_values(
-    column: &mut Column,
+    column: &mut SampledColumn,
     array: &ArrayRef,
-    rewrite: Option<Rewrite>,
+    rewrite: Option<CellNormalizer>,
     notation: &Notation,
 ) -> Result<(), ImportError> {
     column.present += (array.len() - array.logical_null_count()) as u64;

@@ -13,7 +13,7 @@ pub(super) const MAX_HASHES: usize = 2_000_000;
 const MAX_DISTINCT_VALUES: usize = 24;
 
 #[derive(Debug, Default)]
-pub(super) struct Profile {
+pub(super) struct ValueProfile {
     /// The number of cells that are neither empty nor a word that often means null.
     values: u64,
     /// The number of cells for each word that often means null.
@@ -47,7 +47,7 @@ pub(super) struct Profile {
     has_too_many_distinct: bool,
 }
 
-impl Profile {
+impl ValueProfile {
     pub(super) fn add(&mut self, text: &str) {
         if NULL_WORDS.contains(&text) {
             *self.null_words.entry(text.to_owned()).or_default() += 1;

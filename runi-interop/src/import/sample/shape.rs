@@ -15,16 +15,16 @@ fn is_value(key: &str) -> bool {
 
 /// The types of all values at one place in nested JSON.
 #[derive(Debug, Default)]
-pub(super) struct Shape {
+pub(super) struct JsonShape {
     texts: bool,
     booleans: bool,
-    numbers: Numbers,
-    items: Option<Box<Shape>>,
-    parts: Option<Box<Parts>>,
+    numbers: NumberStatistics,
+    items: Option<Box<JsonShape>>,
+    parts: Option<Box<ObjectFields>>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-struct Numbers {
+struct NumberStatistics {
     /// Whether there is any number.
     found: bool,
     negative: bool,
@@ -35,12 +35,12 @@ struct Numbers {
 
 /// The keys of objects, in order of appearance.
 #[derive(Debug, Default)]
-struct Parts {
+struct ObjectFields {
     positions: HashMap<String, usize>,
-    shapes: Vec<(String, Shape)>,
+    shapes: Vec<(String, JsonShape)>,
 }
 
-impl Shape {
+impl JsonShape {
     /// Adds a value. `keys` is the number of further keys that can be stored. Others are ignored.
     pub(super) fn add(&mut self, value: &Value, keys: &mut usize) {
         self.add_at(value, keys, 0);
@@ -77,7 +77,7 @@ impl Shape {
 
     /// The type that can hold all values. It is `json` if they have different types.
     pub(super) fn data_type(&self) -> DataType {
-        let Numbers {
+        let NumberStatistics {
             found,
             negative,
             large,
@@ -134,14 +134,14 @@ impl Shape {
     }
 }
 
-impl Parts {
-    fn part(&mut self, key: &str, keys: &mut usize) -> Option<&mut Shape> {
+impl ObjectFields {
+    fn part(&mut self, key: &str, keys: &mut usize) -> Option<&mut JsonShape> {
         let position = match self.positions.get(key) {
             Some(position) => *position,
             None => {
                 *keys = keys.checked_sub(1)?;
                 self.positions.insert(key.to_owned(), self.shapes.len());
-                self.shapes.push((key.to_owned(), Shape::default()));
+                self.shapes.push((key.to_owned(), JsonShape::default()));
                 self.shapes.len() - 1
             }
         };
@@ -167,7 +167,7 @@ mod tests {
             ),
             (r#"{"2024": 1, "total": "x"}"#, "map<string, json>"),
         ] {
-            let mut shape = Shape::default();
+            let mut shape = JsonShape::default();
             shape.add(&serde_json::from_str(json).unwrap(), &mut 100);
             assert_eq!(shape.data_type().to_string(), expected);
         }

@@ -10,7 +10,7 @@ use sqlparser::ast::{
 };
 
 /// One comparison of a column, or of its length, with a literal.
-struct Bound {
+struct CheckBound {
     column: String,
     length: bool,
     min: bool,
@@ -168,7 +168,7 @@ fn values(contract: &mut Contract, expr: &Expr) -> bool {
     }
 }
 
-fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<Bound>) -> Option<()> {
+fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<CheckBound>) -> Option<()> {
     let subject = |expr: &Expr| match bare(expr) {
         Expr::Function(function) => {
             let name = function.name.to_string().to_lowercase();
@@ -193,14 +193,14 @@ fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<Bound>) -> Optio
             high,
         } => {
             let (name, length) = subject(expr)?;
-            found.push(Bound {
+            found.push(CheckBound {
                 column: name.clone(),
                 length,
                 min: true,
                 exclusive: false,
                 value: literal(low)?,
             });
-            found.push(Bound {
+            found.push(CheckBound {
                 column: name,
                 length,
                 min: false,
@@ -223,7 +223,7 @@ fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<Bound>) -> Optio
                     (subject(right)?, literal(left)?)
                 }
             };
-            found.push(Bound {
+            found.push(CheckBound {
                 column: name,
                 length,
                 min,

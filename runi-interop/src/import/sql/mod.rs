@@ -15,7 +15,7 @@ use crate::error::ImportError;
 use crate::import::{Input, MAX_FIELDS, check_schema_size, select_contracts};
 use crate::loss::{Imported, Loss};
 use crate::names::{UniqueNames, contract_name};
-use crate::sql::Dialect;
+use crate::sql::DdlDialect;
 use crate::text;
 use runi_model::contract::Contract;
 use runi_model::ir::TableName;
@@ -30,9 +30,9 @@ const FORMAT: &str = "SQL";
 pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
     let dialect = match input.options.dialect.as_deref() {
-        Some(name) => Dialect::parse(Some(name))
+        Some(name) => DdlDialect::parse(Some(name))
             .map_err(|message| ImportError::unreadable(FORMAT, message, None))?,
-        None => Dialect::of_dump(&text),
+        None => DdlDialect::of_dump(&text),
     };
     select_contracts(
         FORMAT,
@@ -47,12 +47,12 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
 /// There is no table that can be parsed, or a limit is exceeded.
 pub(crate) fn import_text(
     text: &str,
-    dialect: Dialect,
+    dialect: DdlDialect,
     given: BTreeMap<TableName, String>,
 ) -> Result<Imported, ImportError> {
     check_schema_size(FORMAT, text.len())?;
     let mut reader = SqlReader {
-        types: types::Types {
+        types: types::SqlTypeMapper {
             dialect,
             enums: HashMap::new(),
         },
@@ -149,7 +149,7 @@ fn find_column(contract: &Contract, column: &str) -> Option<String> {
 }
 
 struct SqlReader {
-    types: types::Types,
+    types: types::SqlTypeMapper,
     contracts: Vec<Contract>,
     /// The names of tables, in lower case and with their schemas, and the indexes of their contracts.
     tables: Vec<(Vec<String>, usize)>,

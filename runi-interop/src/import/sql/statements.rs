@@ -5,7 +5,7 @@ use super::{FORMAT, maps};
 use crate::error::ImportError;
 use crate::import::MAX_DEPTH;
 use crate::loss::Loss;
-use crate::sql::Dialect;
+use crate::sql::DdlDialect;
 use sqlparser::ast::Statement;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -22,7 +22,7 @@ const LONGEST_CHAIN: usize = 1_000;
 /// A limit is exceeded.
 pub(super) fn statements(
     text: &str,
-    dialect: Dialect,
+    dialect: DdlDialect,
     losses: &mut Vec<Loss>,
 ) -> Result<(Vec<Statement>, Option<ImportError>), ImportError> {
     let (tokens, mut unreadable_table) = tokens(text, dialect.grammar(), losses);
@@ -72,11 +72,11 @@ pub(super) fn statements(
         }
         // All dialects have the same syntax for comments, but the parser supports it only for some.
         let grammar = if first == "comment" {
-            Dialect::Postgres.grammar()
+            DdlDialect::Postgres.grammar()
         } else {
             dialect.grammar()
         };
-        let mut tokens = if dialect == Dialect::DuckDb {
+        let mut tokens = if dialect == DdlDialect::DuckDb {
             maps::as_structs(tokens.to_vec())
         } else {
             tokens.to_vec()

@@ -3,7 +3,7 @@
 use super::maps::PARTS;
 use crate::import::MAX_DEPTH;
 use crate::names::UniqueNames;
-use crate::sql::Dialect;
+use crate::sql::DdlDialect;
 use runi_model::types::{DataType, TimeUnit};
 use sqlparser::ast::{
     ArrayElemTypeDef, BinaryLength, CharacterLength, DataType as Sql, EnumMember, ExactNumberInfo,
@@ -41,13 +41,13 @@ impl ColumnType {
 }
 
 /// The meaning of types, which depends on the dialect and on the types that the text defines.
-pub(super) struct Types {
-    pub(super) dialect: Dialect,
+pub(super) struct SqlTypeMapper {
+    pub(super) dialect: DdlDialect,
     /// The values of each `create type … as enum`, by the name in lower case.
     pub(super) enums: HashMap<String, Vec<String>>,
 }
 
-impl Types {
+impl SqlTypeMapper {
     pub(super) fn read(&self, sql: &Sql) -> ColumnType {
         self.nested(sql, 0)
     }
@@ -110,10 +110,10 @@ impl Types {
             Sql::Int(_) | Sql::Integer(_) | Sql::Int4(_) | Sql::Int32 | Sql::MediumInt(_) => {
                 match self.dialect {
                     // An integer of SQLite has 64 bits, whatever it is called.
-                    Dialect::Sqlite if matches!(sql, Sql::Integer(_)) => {
+                    DdlDialect::Sqlite if matches!(sql, Sql::Integer(_)) => {
                         ColumnType::of(DataType::Int64)
                     }
-                    Dialect::BigQuery => ColumnType::of(DataType::Int64),
+                    DdlDialect::BigQuery => ColumnType::of(DataType::Int64),
                     _ => ColumnType::of(DataType::Int32),
                 }
             }
@@ -146,12 +146,12 @@ impl Types {
             Sql::Float(info) => match (info, self.dialect) {
                 (ExactNumberInfo::Precision(25..), _) => ColumnType::of(DataType::Float64),
                 (ExactNumberInfo::Precision(_), _)
-                | (_, Dialect::MySql | Dialect::Spark | Dialect::DuckDb) => {
+                | (_, DdlDialect::MySql | DdlDialect::Spark | DdlDialect::DuckDb) => {
                     ColumnType::of(DataType::Float32)
                 }
                 _ => ColumnType::of(DataType::Float64),
             },
-            Sql::Real if self.dialect == Dialect::Sqlite => ColumnType::of(DataType::Float64),
+            Sql::Real if self.dialect == DdlDialect::Sqlite => ColumnType::of(DataType::Float64),
             Sql::Real | Sql::Float4 | Sql::Float32 => ColumnType::of(DataType::Float32),
             Sql::Double(_) | Sql::DoublePrecision | Sql::Float8 | Sql::Float64 => {
                 ColumnType::of(DataType::Float64)
@@ -180,7 +180,7 @@ impl Types {
                     TimezoneInfo::WithoutTimeZone => false,
                     TimezoneInfo::None => matches!(
                         self.dialect,
-                        Dialect::BigQuery | Dialect::Spark | Dialect::MySql
+                        DdlDialect::BigQuery | DdlDialect::Spark | DdlDialect::MySql
                     ),
                 };
                 timestamp(unit(*precision), instant.then_some("UTC"))
@@ -263,19 +263,19 @@ impl Types {
             ExactNumberInfo::PrecisionAndScale(precision, scale) => (*precision, *scale),
             ExactNumberInfo::None => {
                 return match self.dialect {
-                    Dialect::MySql | Dialect::Spark => ColumnType::of(DataType::Decimal {
+                    DdlDialect::MySql | DdlDialect::Spark => ColumnType::of(DataType::Decimal {
                         precision: 10,
                         scale: 0,
                     }),
-                    Dialect::DuckDb => ColumnType::of(DataType::Decimal {
+                    DdlDialect::DuckDb => ColumnType::of(DataType::Decimal {
                         precision: 18,
                         scale: 3,
                     }),
-                    Dialect::Snowflake => ColumnType::of(DataType::Decimal {
+                    DdlDialect::Snowflake => ColumnType::of(DataType::Decimal {
                         precision: 38,
                         scale: 0,
                     }),
-                    Dialect::BigQuery => ColumnType::of(DataType::Decimal {
+                    DdlDialect::BigQuery => ColumnType::of(DataType::Decimal {
                         precision: 38,
                         scale: 9,
                     }),

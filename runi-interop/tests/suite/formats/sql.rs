@@ -3,7 +3,7 @@
 use crate::contracts;
 use crate::formats::support::{any_contract, assert_losses, one, read, read_with, shown, text};
 use proptest::prelude::*;
-use runi_interop::export::{self, Exported};
+use runi_interop::export::{self, ExportedContracts};
 use runi_interop::import::{Format, Options};
 use runi_model::contract::Contract;
 
@@ -50,7 +50,7 @@ Contract: Order
   @key(id)
 "#;
 
-fn write(contracts: &[Contract], dialect: &str) -> Exported {
+fn write(contracts: &[Contract], dialect: &str) -> ExportedContracts {
     export::export(
         export::Format::Sql,
         contracts,

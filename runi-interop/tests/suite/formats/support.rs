@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use runi_interop::Loss;
-use runi_interop::export::{self, Exported};
+use runi_interop::export::{self, ExportedContracts};
 use runi_interop::import::{self, Input};
 use runi_interop::{ImportError, Imported};
 use runi_model::contract::{
@@ -41,12 +41,12 @@ pub(crate) fn read_with(
     )
 }
 
-pub(crate) fn write(format: export::Format, contracts: &[Contract]) -> Exported {
+pub(crate) fn write(format: export::Format, contracts: &[Contract]) -> ExportedContracts {
     export::export(format, contracts, &export::Options::default()).unwrap()
 }
 
 /// The text of an export with one file.
-pub(crate) fn one(exported: &Exported) -> &str {
+pub(crate) fn one(exported: &ExportedContracts) -> &str {
     assert_eq!(exported.files.len(), 1);
     &exported.files[0].text
 }

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use runi_engine::sql::DataFusionEngine;
-use runi_interop::export::{self, Exported};
+use runi_interop::export::{self, ExportedContracts};
 use runi_interop::import::{self, Input};
 use runi_interop::{ImportError, Imported};
 use runi_lang::syntax::write;
@@ -83,7 +83,7 @@ pub(crate) fn import_unchecked(
     }
 }
 
-pub(crate) fn export(format: export::Format, contract: &Contract) -> (String, Exported) {
+pub(crate) fn export(format: export::Format, contract: &Contract) -> (String, ExportedContracts) {
     let exported = export::export(
         format,
         std::slice::from_ref(contract),

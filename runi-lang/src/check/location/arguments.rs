@@ -1,8 +1,8 @@
 //! Arguments of `@source` and `@sink`.
 
-use super::{Argument, EndpointKind, Mode, check_writable, normalize_path, table_path};
-use crate::check::ctx::Ctx;
-use crate::check::since::{Since, SinceColumn};
+use super::{EndpointArgument, EndpointKind, SinkMode, check_writable, normalize_path, table_path};
+use crate::check::ctx::CheckContext;
+use crate::check::since::{SinceArgument, SinceColumn};
 use crate::workspace::manifest::is_secret_reference;
 use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::{
@@ -19,18 +19,18 @@ use runi_model::scalar::Duration;
 use std::collections::BTreeMap;
 
 /// The arguments of one source or sink, by name.
-pub(super) struct Arguments<'r, 'a> {
-    pub(super) ctx: &'r Ctx<'a>,
+pub(super) struct EndpointArguments<'r, 'a> {
+    pub(super) ctx: &'r CheckContext<'a>,
     pub(super) kind: EndpointKind,
     /// The name of the source or sink.
     pub(super) name: &'r str,
     pub(super) tag: &'r Place,
-    pub(super) values: BTreeMap<String, Argument>,
+    pub(super) values: BTreeMap<String, EndpointArgument>,
     /// Whether no error was reported.
     pub(super) is_valid: bool,
 }
 
-impl Arguments<'_, '_> {
+impl EndpointArguments<'_, '_> {
     pub(super) fn report(&mut self, place: Place, message: String, help: &str) {
         self.ctx.emit(connector_argument(place, message, help));
         self.is_valid = false;
@@ -73,7 +73,7 @@ impl Arguments<'_, '_> {
     }
 
     /// The argument `key=`. Reports it when it is missing.
-    pub(super) fn required(&mut self, key: &str, help: &str) -> Option<Argument> {
+    pub(super) fn required(&mut self, key: &str, help: &str) -> Option<EndpointArgument> {
         let value = self.values.get(key).cloned();
         if value.is_none() {
             self.report_missing(key, help);
@@ -155,7 +155,7 @@ impl Arguments<'_, '_> {
     }
 
     /// Reports a path that cannot be used, and normalizes any other.
-    pub(super) fn check_path(&mut self, value: Argument) -> Option<String> {
+    pub(super) fn check_path(&mut self, value: EndpointArgument) -> Option<String> {
         if value.text.trim().is_empty() || value.text.contains('\0') {
             self.report(
                 value.place,
@@ -220,7 +220,7 @@ impl Arguments<'_, '_> {
     }
 
     /// Reports an address, which would otherwise be read as a path in the workspace. Returns whether there is none.
-    fn check_local(&mut self, value: &Argument) -> bool {
+    fn check_local(&mut self, value: &EndpointArgument) -> bool {
         let Some(scheme) = scheme(&value.text) else {
             return true;
         };
@@ -281,7 +281,7 @@ impl Arguments<'_, '_> {
                 }
                 let path = table_path(&self.ctx.lookup.environment().vars, &table.text);
                 // The environment decides where the warehouse is, perhaps in an object store.
-                self.check_path(Argument {
+                self.check_path(EndpointArgument {
                     text: path,
                     is_from_environment: true,
                     ..table
@@ -427,7 +427,7 @@ impl Arguments<'_, '_> {
     }
 
     /// `since=` and `lookback=` of a source.
-    pub(super) fn since(&mut self, location: Option<&Location>) -> Option<Since> {
+    pub(super) fn since(&mut self, location: Option<&Location>) -> Option<SinceArgument> {
         const COLUMN: &str =
             "name the column that tells how new a row is, such as `since=updated_at`";
         if self.kind == EndpointKind::Sink {
@@ -454,7 +454,7 @@ impl Arguments<'_, '_> {
                     COLUMN,
                 );
             }
-            return Some(Since::Last);
+            return Some(SinceArgument::Last);
         }
         let lookback = lookback.and_then(|lookback| match lookback.text.parse() {
             Ok(time) => Some(time),
@@ -467,7 +467,7 @@ impl Arguments<'_, '_> {
                 None
             }
         });
-        Some(Since::Column(SinceColumn {
+        Some(SinceArgument::Column(SinceColumn {
             name: since.text,
             lookback,
             place: since.place,
@@ -496,9 +496,9 @@ impl Arguments<'_, '_> {
     }
 
     /// The mode of a sink. Reports arguments that belong to another one.
-    pub(super) fn mode(&mut self, location: Option<&Location>) -> Mode {
+    pub(super) fn mode(&mut self, location: Option<&Location>) -> SinkMode {
         if self.kind == EndpointKind::Source {
-            return Mode::Overwrite;
+            return SinkMode::Overwrite;
         }
         if self
             .values
@@ -509,28 +509,28 @@ impl Arguments<'_, '_> {
         }
         if let Some((_, declared)) = self.plugin_type() {
             return if declared.is_connector {
-                Mode::Append
+                SinkMode::Append
             } else {
-                Mode::Overwrite
+                SinkMode::Overwrite
             };
         }
         let value = self.values.get("mode").cloned();
         let known = value.as_ref().map(|value| {
-            Mode::ALL
+            SinkMode::ALL
                 .iter()
                 .find(|(name, _)| *name == value.text)
                 .map(|(_, mode)| *mode)
         });
         let mode = match (known, value) {
-            (None | Some(Some(Mode::Overwrite)), _) => Mode::Overwrite,
+            (None | Some(Some(SinkMode::Overwrite)), _) => SinkMode::Overwrite,
             (Some(Some(mode)), Some(value)) => {
                 let has_partitions = self.values.contains_key("partition");
                 let adds_files =
-                    self.ctx.is_stream.get() && mode == Mode::Append && !has_partitions;
+                    self.ctx.is_stream.get() && mode == SinkMode::Append && !has_partitions;
                 if let Some(location) = location.filter(|location| {
                     !(location.format.is_table()
                         || adds_files
-                        || has_partitions && mode == Mode::Replace)
+                        || has_partitions && mode == SinkMode::Replace)
                 }) {
                     let message = format!(
                         "`mode={}` needs a table, but this is a {} sink",
@@ -541,7 +541,7 @@ impl Arguments<'_, '_> {
                         (true, _) => {
                             "write `type=delta`, which has partitions too; files can only replace whole partitions, with `mode=replace`"
                         }
-                        (false, Mode::Replace) => {
+                        (false, SinkMode::Replace) => {
                             "write `type=delta`, or replace whole partitions of files: `partition=day`"
                         }
                         (false, _) => {
@@ -553,7 +553,7 @@ impl Arguments<'_, '_> {
                 mode
             }
             (Some(_), value) => {
-                let names = quoted_list(&Mode::ALL.map(|(name, _)| name.to_owned()));
+                let names = quoted_list(&SinkMode::ALL.map(|(name, _)| name.to_owned()));
                 let (text, place) = value.map_or_else(
                     || (String::new(), self.tag.clone()),
                     |value| (value.text, value.place),
@@ -563,7 +563,7 @@ impl Arguments<'_, '_> {
                     format!("unknown mode `{text}`"),
                     &format!("the modes are {names}"),
                 );
-                return Mode::Overwrite;
+                return SinkMode::Overwrite;
             }
         };
         if let Some(location) = location {
@@ -573,13 +573,13 @@ impl Arguments<'_, '_> {
         let own = [
             (
                 "delete",
-                &[Mode::Merge, Mode::History][..],
+                &[SinkMode::Merge, SinkMode::History][..],
                 "`mode=merge` or `mode=history`",
             ),
-            ("by", &[Mode::Replace], "`mode=replace`"),
+            ("by", &[SinkMode::Replace], "`mode=replace`"),
             (
                 "deletion_vectors",
-                &[Mode::Merge, Mode::History, Mode::Replace],
+                &[SinkMode::Merge, SinkMode::History, SinkMode::Replace],
                 "`mode=merge`, `mode=history` or `mode=replace`",
             ),
         ];

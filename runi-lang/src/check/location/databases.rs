@@ -1,12 +1,12 @@
 //! The arguments for tables of MySQL, SQLite, DuckDB and Snowflake.
 
-use super::arguments::Arguments;
-use super::{Argument, Mode};
+use super::arguments::EndpointArguments;
+use super::{EndpointArgument, SinkMode};
 use crate::check::interval::of_any_interval;
 use runi_model::glob::is_glob;
 use runi_model::ir::{Format, Location, POSTGRES, System, scheme};
 
-impl Arguments<'_, '_> {
+impl EndpointArguments<'_, '_> {
     /// `table=` of the database of `connection=`, or of the file at `path=`.
     pub(super) fn table_of(&mut self, system: System) -> Option<Location> {
         let table = self.required("table", "name the table: `table=orders`")?;
@@ -47,7 +47,7 @@ impl Arguments<'_, '_> {
     }
 
     /// Reports a value that stands for several files or tables.
-    fn check_fixed(&mut self, value: &Argument) -> Option<()> {
+    fn check_fixed(&mut self, value: &EndpointArgument) -> Option<()> {
         if !is_glob(&of_any_interval(&value.text)) {
             return Some(());
         }
@@ -61,7 +61,7 @@ impl Arguments<'_, '_> {
     }
 
     /// Reports a connection to another system than `type=` says.
-    pub(super) fn check_system(&mut self, connection: &Argument, url: &str) -> Option<()> {
+    pub(super) fn check_system(&mut self, connection: &EndpointArgument, url: &str) -> Option<()> {
         let found = match scheme(url) {
             Some(scheme) if scheme.starts_with(POSTGRES) => POSTGRES,
             scheme => scheme
@@ -86,8 +86,8 @@ impl Arguments<'_, '_> {
     }
 
     /// Reports a mode that the system cannot hold.
-    pub(super) fn check_database_mode(&mut self, format: &Format, mode: Mode) {
-        if let (Format::Database { system, .. }, Mode::History, Some(value)) =
+    pub(super) fn check_database_mode(&mut self, format: &Format, mode: SinkMode) {
+        if let (Format::Database { system, .. }, SinkMode::History, Some(value)) =
             (format, mode, self.values.get("mode"))
         {
             let help = "write `mode=merge` to keep the last version of each row, or use `type=delta` or `type=postgres`";

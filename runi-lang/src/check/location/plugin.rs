@@ -1,7 +1,7 @@
 //! The arguments of a source or sink whose `type=` is a format or a connector of a plugin.
 
-use super::arguments::Arguments;
-use super::{Argument, EndpointKind};
+use super::arguments::EndpointArguments;
+use super::{EndpointArgument, EndpointKind};
 use crate::workspace::manifest::is_secret_reference;
 use crate::workspace::plugin::DeclaredType;
 use runi_model::diagnostics::workspace::literal_secret;
@@ -14,7 +14,7 @@ pub(super) fn address(connector: &str, path: &str) -> String {
     format!("{PLUGIN}://{connector}/{path}")
 }
 
-impl<'a> Arguments<'_, 'a> {
+impl<'a> EndpointArguments<'_, 'a> {
     /// What a plugin declares about `type=`.
     pub(super) fn plugin_type(&self) -> Option<(&'a Arc<Plugin>, &'a DeclaredType)> {
         let name = &self.values.get("type")?.text;
@@ -30,7 +30,7 @@ impl<'a> Arguments<'_, 'a> {
         &mut self,
         plugin: &Arc<Plugin>,
         declared: &DeclaredType,
-        ty: Argument,
+        ty: EndpointArgument,
     ) -> Option<Location> {
         let is_source = self.kind == EndpointKind::Source;
         if !(if is_source {
@@ -53,7 +53,7 @@ impl<'a> Arguments<'_, 'a> {
             return None;
         }
         self.refuse_what_needs_more(declared, &ty);
-        let given = |names: &[String]| -> Vec<(String, Argument)> {
+        let given = |names: &[String]| -> Vec<(String, EndpointArgument)> {
             names
                 .iter()
                 .filter_map(|name| Some((name.clone(), self.values.get(name)?.clone())))
@@ -67,7 +67,7 @@ impl<'a> Arguments<'_, 'a> {
             self.ctx.emit(literal_secret(value.place.clone(), name));
             self.is_valid = false;
         }
-        let texts = |all: Vec<(String, Argument)>| {
+        let texts = |all: Vec<(String, EndpointArgument)>| {
             all.into_iter()
                 .map(|(name, value)| (name, value.text))
                 .collect::<BTreeMap<_, _>>()
@@ -111,7 +111,7 @@ impl<'a> Arguments<'_, 'a> {
     }
 
     /// A plugin only converts rows or passes them on. It does not keep positions, and cannot change rows later.
-    fn refuse_what_needs_more(&mut self, declared: &DeclaredType, ty: &Argument) {
+    fn refuse_what_needs_more(&mut self, declared: &DeclaredType, ty: &EndpointArgument) {
         let (names, help): (&[&str], _) = match self.kind {
             EndpointKind::Source if declared.is_connector => (
                 &["stream", "since"],

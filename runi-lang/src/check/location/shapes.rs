@@ -1,7 +1,7 @@
 //! The arguments for spreadsheets, fixed-width text, encodings, and the notation of numbers and dates.
 
 use super::EndpointKind;
-use super::arguments::Arguments;
+use super::arguments::EndpointArguments;
 use encoding_rs::{Encoding, UTF_8};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{
@@ -54,7 +54,7 @@ pub(super) fn own_name(foreign: &str) -> Option<&'static str> {
     })
 }
 
-impl Arguments<'_, '_> {
+impl EndpointArguments<'_, '_> {
     /// The value of an argument. Reports one that `parse` does not accept.
     fn parsed<T>(
         &mut self,

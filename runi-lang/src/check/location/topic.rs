@@ -1,11 +1,11 @@
 //! The arguments of a source or sink with `type=kafka`.
 
-use super::arguments::Arguments;
-use super::{EndpointKind, Mode};
+use super::arguments::EndpointArguments;
+use super::{EndpointKind, SinkMode};
 use runi_model::diagnostics::nearest;
 use runi_model::ir::{Brokers, Location, MessageFormat, Topic};
 
-impl Arguments<'_, '_> {
+impl EndpointArguments<'_, '_> {
     /// `topic="orders"` at the brokers of `connection=`.
     pub(super) fn topic(&mut self) -> Option<Location> {
         let environment = self.ctx.lookup.environment();
@@ -102,7 +102,7 @@ impl Arguments<'_, '_> {
     }
 
     /// A sink can only add messages to a topic.
-    pub(super) fn topic_mode(&mut self) -> Mode {
+    pub(super) fn topic_mode(&mut self) -> SinkMode {
         for name in ["mode", "by", "delete"] {
             if let Some(value) = self
                 .values
@@ -121,6 +121,6 @@ impl Arguments<'_, '_> {
                 break;
             }
         }
-        Mode::Append
+        SinkMode::Append
     }
 }

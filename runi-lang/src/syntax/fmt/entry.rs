@@ -1,11 +1,11 @@
 //! Splits a tree into entries: the parts that have lines of their own, with their comments.
 
 use crate::syntax::tags::belongs_to_a_step;
-use crate::syntax::{Problem, SyntaxKind, SyntaxNode, SyntaxToken};
+use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxProblem, SyntaxToken};
 use rowan::{NodeOrToken, TextRange};
 
 /// A comment on a line of its own.
-pub(super) struct Comment {
+pub(super) struct OwnLineComment {
     pub(super) blank_before: bool,
     pub(super) text: String,
     pub(super) is_indented: bool,
@@ -26,11 +26,11 @@ pub(super) enum EntryKind {
 }
 
 #[derive(Default)]
-pub(super) struct Entry {
+pub(super) struct FormatEntry {
     pub(super) kind: EntryKind,
     /// The indentation that it gets, in characters.
     pub(super) indent: usize,
-    pub(super) comments: Vec<Comment>,
+    pub(super) comments: Vec<OwnLineComment>,
     pub(super) blank_before: bool,
     /// The original text.
     pub(super) raw: String,
@@ -43,8 +43,8 @@ pub(super) struct Entry {
 }
 
 /// The entries of a file. The last one may consist of comments only.
-pub(super) fn entries(root: &SyntaxNode, problems: &[Problem]) -> Vec<Entry> {
-    let mut ranges: Vec<TextRange> = problems.iter().map(Problem::range).collect();
+pub(super) fn entries(root: &SyntaxNode, problems: &[SyntaxProblem]) -> Vec<FormatEntry> {
+    let mut ranges: Vec<TextRange> = problems.iter().map(SyntaxProblem::range).collect();
     ranges.sort_by_key(|range| range.start());
     let mut reader = EntryReader {
         problems: ranges,
@@ -57,9 +57,9 @@ pub(super) fn entries(root: &SyntaxNode, problems: &[Problem]) -> Vec<Entry> {
     };
     reader.node(root);
     if !reader.comments.is_empty() {
-        reader.entries.push(Entry {
+        reader.entries.push(FormatEntry {
             comments: reader.comments,
-            ..Entry::default()
+            ..FormatEntry::default()
         });
     }
     reader.entries
@@ -67,9 +67,9 @@ pub(super) fn entries(root: &SyntaxNode, problems: &[Problem]) -> Vec<Entry> {
 
 struct EntryReader {
     problems: Vec<TextRange>,
-    entries: Vec<Entry>,
+    entries: Vec<FormatEntry>,
     /// The comments since the last entry.
-    comments: Vec<Comment>,
+    comments: Vec<OwnLineComment>,
     /// Line ends since the last token that was not whitespace.
     newlines: usize,
     /// Characters since the last line end.
@@ -179,7 +179,7 @@ impl EntryReader {
                     entry.trailing = Some(text);
                     return;
                 }
-                self.comments.push(Comment {
+                self.comments.push(OwnLineComment {
                     blank_before: self.newlines > 1,
                     text,
                     is_indented: self.column > 0,
@@ -216,7 +216,7 @@ impl EntryReader {
             entry.kind = EntryKind::Broken;
             return;
         }
-        self.entries.push(Entry {
+        self.entries.push(FormatEntry {
             kind: if is_broken { EntryKind::Broken } else { kind },
             indent,
             comments: std::mem::take(&mut self.comments),

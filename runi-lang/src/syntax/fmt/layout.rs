@@ -1,6 +1,6 @@
 //! Prints entries in order, with alignment, indentation and blank lines.
 
-use super::entry::{Entry, EntryKind, tag_name};
+use super::entry::{EntryKind, FormatEntry, tag_name};
 use super::print;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 
@@ -18,7 +18,7 @@ struct TagWithBody {
 }
 
 /// An entry before its columns are aligned with those of its neighbours.
-enum Unaligned {
+enum UnalignedEntry {
     /// Finished lines. The first one has no indentation.
     Lines(String),
     /// Name, type, tags and description.
@@ -26,9 +26,9 @@ enum Unaligned {
     Tag(TagWithBody),
 }
 
-pub(super) fn print(mut entries: Vec<Entry>) -> String {
+pub(super) fn print(mut entries: Vec<FormatEntry>) -> String {
     sort_step_tags(&mut entries);
-    let texts: Vec<Unaligned> = entries.iter().map(unaligned).collect();
+    let texts: Vec<UnalignedEntry> = entries.iter().map(unaligned).collect();
     let mut lines: Vec<String> = Vec::with_capacity(entries.len());
     while lines.len() < entries.len() {
         let group = lines.len()..group_end(&texts, &entries, lines.len());
@@ -43,8 +43,8 @@ pub(super) fn print(mut entries: Vec<Entry>) -> String {
 }
 
 /// Sorts the tags of each step in the order `@when`, `@then`, `@do`. Comments move with their tags.
-fn sort_step_tags(entries: &mut [Entry]) {
-    let rank = |entry: &Entry| match &entry.kind {
+fn sort_step_tags(entries: &mut [FormatEntry]) {
+    let rank = |entry: &FormatEntry| match &entry.kind {
         EntryKind::Node(node) if node.kind() == SyntaxKind::Tag => match tag_name(node).as_str() {
             "when" => Some(0),
             "then" => Some(1),
@@ -72,7 +72,7 @@ fn sort_step_tags(entries: &mut [Entry]) {
     }
 }
 
-fn unaligned(entry: &Entry) -> Unaligned {
+fn unaligned(entry: &FormatEntry) -> UnalignedEntry {
     let lines = match &entry.kind {
         EntryKind::Broken => Some(entry.raw.clone()),
         EntryKind::Word => Some(entry.raw.trim().to_owned()),
@@ -80,11 +80,11 @@ fn unaligned(entry: &Entry) -> Unaligned {
         EntryKind::Header(node) => header(node, &entry.raw),
         EntryKind::Node(node) => match node.kind() {
             SyntaxKind::Field => match print::field(node) {
-                Some(parts) => return Unaligned::Field(parts),
+                Some(parts) => return UnalignedEntry::Field(parts),
                 None => None,
             },
             SyntaxKind::Tag => match tag_with_body(node, entry) {
-                Some(parts) => return Unaligned::Tag(parts),
+                Some(parts) => return UnalignedEntry::Tag(parts),
                 None if print::has_body(node) => None,
                 None => print::one_line(node),
             },
@@ -95,7 +95,7 @@ fn unaligned(entry: &Entry) -> Unaligned {
             _ => None,
         },
     };
-    Unaligned::Lines(lines.unwrap_or_else(|| {
+    UnalignedEntry::Lines(lines.unwrap_or_else(|| {
         reindent(
             &entry.raw,
             entry.column,
@@ -140,7 +140,7 @@ fn header(node: &SyntaxNode, raw: &str) -> Option<String> {
 }
 
 /// `None` when the tag has no body, or must stay unchanged.
-fn tag_with_body(tag: &SyntaxNode, entry: &Entry) -> Option<TagWithBody> {
+fn tag_with_body(tag: &SyntaxNode, entry: &FormatEntry) -> Option<TagWithBody> {
     let mut parts = TagWithBody {
         head: String::new(),
         title: String::new(),
@@ -177,11 +177,11 @@ fn tag_with_body(tag: &SyntaxNode, entry: &Entry) -> Option<TagWithBody> {
 }
 
 /// The end of the group of entries whose columns are aligned with each other.
-fn group_end(texts: &[Unaligned], entries: &[Entry], start: usize) -> usize {
+fn group_end(texts: &[UnalignedEntry], entries: &[FormatEntry], start: usize) -> usize {
     let indent = entries.get(start).map(|entry| entry.indent);
     let is_similar = |index: usize| match (texts.get(start), texts.get(index)) {
-        (Some(Unaligned::Field(_)), Some(Unaligned::Field(_))) => true,
-        (Some(Unaligned::Tag(first)), Some(Unaligned::Tag(other))) => {
+        (Some(UnalignedEntry::Field(_)), Some(UnalignedEntry::Field(_))) => true,
+        (Some(UnalignedEntry::Tag(first)), Some(UnalignedEntry::Tag(other))) => {
             is_clause(first) && is_clause(other) || is_rule(first) && first.head == other.head
         }
         _ => false,
@@ -207,10 +207,10 @@ fn width(text: &str) -> usize {
 }
 
 /// Appends the text of each entry of a group.
-fn align(texts: &[Unaligned], entries: &[Entry], out: &mut Vec<String>) {
+fn align(texts: &[UnalignedEntry], entries: &[FormatEntry], out: &mut Vec<String>) {
     let fields = || {
         texts.iter().filter_map(|text| {
-            if let Unaligned::Field(parts) = text {
+            if let UnalignedEntry::Field(parts) = text {
                 Some(parts)
             } else {
                 None
@@ -219,7 +219,7 @@ fn align(texts: &[Unaligned], entries: &[Entry], out: &mut Vec<String>) {
     };
     let tags = || {
         texts.iter().filter_map(|text| {
-            if let Unaligned::Tag(parts) = text {
+            if let UnalignedEntry::Tag(parts) = text {
                 Some(parts)
             } else {
                 None
@@ -240,8 +240,8 @@ fn align(texts: &[Unaligned], entries: &[Entry], out: &mut Vec<String>) {
     let titles = tags().map(|tag| width(&tag.title)).max().unwrap_or(0);
     for (text, entry) in texts.iter().zip(entries) {
         out.push(match text {
-            Unaligned::Lines(text) => text.clone(),
-            Unaligned::Field([name, ty, tags, description]) => {
+            UnalignedEntry::Lines(text) => text.clone(),
+            UnalignedEntry::Field([name, ty, tags, description]) => {
                 let mut line = format!("{name:<names$}  {ty:<types$}");
                 if !tags.is_empty() || !description.is_empty() {
                     line.push_str("  ");
@@ -254,7 +254,7 @@ fn align(texts: &[Unaligned], entries: &[Entry], out: &mut Vec<String>) {
                 }
                 line.trim_end().to_owned()
             }
-            Unaligned::Tag(tag) => {
+            UnalignedEntry::Tag(tag) => {
                 let heads = if is_clause(tag) { "@when".len() } else { 0 };
                 let mut line = format!("{:<heads$} ", tag.head);
                 if !tag.title.is_empty() {
@@ -299,7 +299,7 @@ fn reindent(text: &str, from: usize, to: usize, all_or_none: bool) -> String {
     out
 }
 
-fn assemble(entries: &[Entry], lines: &[String]) -> String {
+fn assemble(entries: &[FormatEntry], lines: &[String]) -> String {
     let mut out = String::new();
     let mut line = |blank: bool, indent: usize, text: &str| {
         if blank && !out.is_empty() {

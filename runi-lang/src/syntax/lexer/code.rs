@@ -1,9 +1,9 @@
 //! Tokens of tags, signatures, fields and SQL.
 
-use super::{Checkpoint, Lexer, is_blank, words};
+use super::{Lexer, LexerCheckpoint, is_blank, words};
 use crate::syntax::FileKind;
 use crate::syntax::kind::SyntaxKind;
-use crate::syntax::problem::Problem;
+use crate::syntax::problem::SyntaxProblem;
 use runi_model::diagnostics::syntax as codes;
 
 impl Lexer<'_> {
@@ -25,7 +25,7 @@ impl Lexer<'_> {
                     return;
                 }
                 if self.checkpoint.is_none() {
-                    self.checkpoint = Some(Checkpoint {
+                    self.checkpoint = Some(LexerCheckpoint {
                         pos: self.pos,
                         tokens: self.tokens.len(),
                         problems: self.problems.len(),
@@ -63,7 +63,7 @@ impl Lexer<'_> {
         }
         self.open.clear();
         // An unclosed quote may contain the closing bracket.
-        let is_quote_after = |problem: &Problem| {
+        let is_quote_after = |problem: &SyntaxProblem| {
             problem.code() == codes::UNCLOSED_QUOTE.id
                 && usize::from(problem.range().start()) > bracket
         };

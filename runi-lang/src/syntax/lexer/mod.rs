@@ -14,7 +14,7 @@ pub(super) use words::begins_field;
 
 use super::FileKind;
 use super::kind::SyntaxKind;
-use super::problem::Problem;
+use super::problem::SyntaxProblem;
 use super::text::without_comment;
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, Place};
@@ -22,7 +22,7 @@ use runi_model::diagnostics::syntax as codes;
 
 /// Covers `len` bytes from `start`.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Token {
+pub(super) struct LexedToken {
     pub(super) kind: SyntaxKind,
     pub(super) start: u32,
     pub(super) len: u32,
@@ -31,7 +31,7 @@ pub(super) struct Token {
 }
 
 /// The tokens cover the whole text without gaps.
-pub(super) fn lex(text: &str, kind: FileKind) -> (Vec<Token>, Vec<Problem>) {
+pub(super) fn lex(text: &str, kind: FileKind) -> (Vec<LexedToken>, Vec<SyntaxProblem>) {
     let mut lexer = Lexer {
         text,
         kind,
@@ -57,7 +57,7 @@ pub(super) fn lex(text: &str, kind: FileKind) -> (Vec<Token>, Vec<Problem>) {
 }
 
 /// The state at the first line end inside an open bracket. The lexer returns to it when the bracket is never closed.
-struct Checkpoint {
+struct LexerCheckpoint {
     pos: usize,
     /// The number of tokens.
     tokens: usize,
@@ -69,8 +69,8 @@ struct Lexer<'a> {
     text: &'a str,
     kind: FileKind,
     pos: usize,
-    tokens: Vec<Token>,
-    problems: Vec<Problem>,
+    tokens: Vec<LexedToken>,
+    problems: Vec<SyntaxProblem>,
     in_examples: bool,
     /// Before this offset, a line end always ends its line, even inside brackets.
     strict_until: usize,
@@ -84,7 +84,7 @@ struct Lexer<'a> {
     no_comment_end: usize,
     /// Offsets of the open brackets.
     open: Vec<usize>,
-    checkpoint: Option<Checkpoint>,
+    checkpoint: Option<LexerCheckpoint>,
 }
 
 impl<'a> Lexer<'a> {
@@ -117,7 +117,7 @@ impl<'a> Lexer<'a> {
 
     fn push(&mut self, kind: SyntaxKind, len: usize, line_start: bool) {
         if len > 0 {
-            self.tokens.push(Token {
+            self.tokens.push(LexedToken {
                 kind,
                 start: offset(self.pos),
                 len: offset(len),
@@ -136,7 +136,7 @@ impl<'a> Lexer<'a> {
     fn problem(&mut self, build: impl FnOnce(Place) -> Diagnostic, start: usize, len: usize) {
         let range = TextRange::at(TextSize::new(offset(start)), TextSize::new(offset(len)));
         self.problems
-            .push(Problem::new(build(Place::range("", range))));
+            .push(SyntaxProblem::new(build(Place::range("", range))));
     }
 
     fn blanks(&mut self) {

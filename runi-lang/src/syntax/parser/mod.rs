@@ -7,9 +7,9 @@ mod tags;
 mod types;
 
 use super::kind::SyntaxKind;
-use super::lexer::{Token, lex};
-use super::problem::Problem;
-use super::{FileKind, Parse};
+use super::lexer::{LexedToken, lex};
+use super::problem::SyntaxProblem;
+use super::{FileKind, ParsedTree};
 use rowan::{GreenNodeBuilder, TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::syntax as codes;
@@ -24,7 +24,7 @@ const MAX_DEPTH: usize = 128;
 ///
 /// Only the first 4 GiB are parsed, because offsets have 32 bits.
 #[must_use]
-pub fn parse(text: &str, kind: FileKind) -> Parse {
+pub fn parse(text: &str, kind: FileKind) -> ParsedTree {
     let text = text
         .get(..text.floor_char_boundary(u32::MAX as usize - 1))
         .unwrap_or_default();
@@ -52,12 +52,12 @@ pub fn parse(text: &str, kind: FileKind) -> Parse {
     } = parser;
     problems.sort_by_key(|problem| (problem.range().start(), problem.range().end()));
     if unreported > 0 {
-        problems.push(Problem::new(codes::too_many_problems(
+        problems.push(SyntaxProblem::new(codes::too_many_problems(
             Place::file(""),
             unreported,
         )));
     }
-    Parse {
+    ParsedTree {
         green: builder.finish(),
         problems,
     }
@@ -66,10 +66,10 @@ pub fn parse(text: &str, kind: FileKind) -> Parse {
 struct Parser<'a> {
     text: &'a str,
     kind: FileKind,
-    tokens: Vec<Token>,
+    tokens: Vec<LexedToken>,
     pos: usize,
     builder: GreenNodeBuilder<'static>,
-    problems: Vec<Problem>,
+    problems: Vec<SyntaxProblem>,
     /// Problems beyond [`MAX_PROBLEMS`].
     unreported: usize,
     /// The number of types that enclose the current one.
@@ -91,7 +91,7 @@ impl<'a> Parser<'a> {
         self.builder.finish_node();
     }
 
-    fn token_text(&self, token: Token) -> &'a str {
+    fn token_text(&self, token: LexedToken) -> &'a str {
         let start = token.start as usize;
         self.text
             .get(start..start + token.len as usize)
@@ -137,7 +137,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The next token that is not trivia.
-    fn next(&self) -> Option<Token> {
+    fn next(&self) -> Option<LexedToken> {
         self.tokens.get(self.next_index()).copied()
     }
 
@@ -146,7 +146,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The next token that is not trivia, if it is on the current logical line.
-    fn next_here(&self) -> Option<Token> {
+    fn next_here(&self) -> Option<LexedToken> {
         self.next().filter(|token| !token.line_start)
     }
 
@@ -155,7 +155,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The token after the next one, without trivia, if it is on the current logical line.
-    fn second_here(&self) -> Option<Token> {
+    fn second_here(&self) -> Option<LexedToken> {
         let after = self.tokens.get(self.next_index() + 1..).unwrap_or_default();
         after
             .iter()
@@ -179,7 +179,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The last token before the current position that is not trivia.
-    fn previous(&self) -> Option<Token> {
+    fn previous(&self) -> Option<LexedToken> {
         self.tokens
             .get(..self.pos)
             .unwrap_or_default()
@@ -196,7 +196,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Whether a body ends before this token.
-    fn ends_body(token: Option<Token>) -> bool {
+    fn ends_body(token: Option<LexedToken>) -> bool {
         token.is_none_or(|token| {
             token.kind.is_keyword()
                 || matches!(
@@ -216,11 +216,11 @@ impl<'a> Parser<'a> {
             return;
         }
         self.problems
-            .push(Problem::new(build(Place::range("", range))));
+            .push(SyntaxProblem::new(build(Place::range("", range))));
     }
 
     /// The range of a token; for `None`, the end of the text.
-    fn range_of(&self, token: Option<Token>) -> TextRange {
+    fn range_of(&self, token: Option<LexedToken>) -> TextRange {
         match token {
             Some(token) => TextRange::at(TextSize::new(token.start), TextSize::new(token.len)),
             None => TextRange::empty(TextSize::new(
@@ -276,7 +276,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The next token; with `one_line`, only if it is on the current logical line.
-    fn next_within(&self, one_line: bool) -> Option<Token> {
+    fn next_within(&self, one_line: bool) -> Option<LexedToken> {
         if one_line {
             self.next_here()
         } else {
@@ -320,7 +320,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Whether a tag name appears where SQL needs a value: within a line, after an operator, a comma or an opening parenthesis.
-    fn is_tag_in_sql(&self, token: Token) -> bool {
+    fn is_tag_in_sql(&self, token: LexedToken) -> bool {
         use SyntaxKind::{Comma, Eq, Greater, LParen, Less, Punct};
         token.kind == SyntaxKind::TagName
             && !token.line_start

@@ -4,7 +4,7 @@ use super::Parser;
 use crate::syntax::FileKind;
 use crate::syntax::kind::SyntaxKind;
 use crate::syntax::lexer::begins_field;
-use crate::syntax::tags::{TagForm, TagPlace, form_of, nearest_tag};
+use crate::syntax::tags::{TagForm, TagPosition, form_of, nearest_tag};
 use runi_model::diagnostics::syntax as codes;
 
 impl Parser<'_> {
@@ -39,7 +39,7 @@ impl Parser<'_> {
             }
             let is_above = match form_of(name) {
                 Some(_) => matches!(name, "module" | "herd" | "accept"),
-                None => is_bare || nearest_tag(name, &[TagPlace::Above]).is_some(),
+                None => is_bare || nearest_tag(name, &[TagPosition::Above]).is_some(),
             };
             if !is_above {
                 break;
@@ -56,10 +56,10 @@ impl Parser<'_> {
             .map_or("", |token| self.token_text(token))
             .get(1..)
             .unwrap_or_default();
-        let places: &[TagPlace] = match parent {
-            SyntaxKind::Scenario => &[TagPlace::Scenario, TagPlace::Step],
-            SyntaxKind::StepDef => &[TagPlace::Step],
-            SyntaxKind::Contract => &[TagPlace::Contract],
+        let places: &[TagPosition] = match parent {
+            SyntaxKind::Scenario => &[TagPosition::Scenario, TagPosition::Step],
+            SyntaxKind::StepDef => &[TagPosition::Step],
+            SyntaxKind::Contract => &[TagPosition::Contract],
             _ => &[],
         };
         let form = form_of(name).or_else(|| nearest_tag(name, places).and_then(form_of));
@@ -235,7 +235,7 @@ impl Parser<'_> {
     }
 
     /// Whether an unclosed argument list ends before this token.
-    fn ends_list(&self, next: Option<super::Token>) -> bool {
+    fn ends_list(&self, next: Option<super::LexedToken>) -> bool {
         let Some(token) = next else { return true };
         let is_field = || {
             self.kind == FileKind::Contract

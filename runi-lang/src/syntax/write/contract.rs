@@ -1,6 +1,6 @@
 //! Writes one contract. The destructuring patterns are exhaustive, so that the compiler reports every new part of the model.
 
-use super::Unwritable;
+use super::UnwritablePart;
 use super::text::{data_type, docstring, is_ident, name, quoted, value, value_with};
 use runi_model::contract::{
     Accept, Compatibility, Contract, DriftPolicy, Duplicates, Field, FieldRules, Freshness,
@@ -9,7 +9,7 @@ use runi_model::contract::{
 use std::fmt::Write as _;
 
 /// Appends a contract; the formatter lays it out later.
-pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwritable> {
+pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), UnwritablePart> {
     let Contract {
         name,
         doc,
@@ -33,7 +33,7 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
     } = contract;
     let at = name.as_str();
     if !is_ident(at) {
-        return Err(Unwritable::new(
+        return Err(UnwritablePart::new(
             at,
             "a contract's name is one word of letters, digits and `_`",
         ));
@@ -171,7 +171,7 @@ fn tag(name: &str, args: impl IntoIterator<Item = Option<String>>) -> String {
     }
 }
 
-fn list(at: &str, words: &[String]) -> Result<Vec<Option<String>>, Unwritable> {
+fn list(at: &str, words: &[String]) -> Result<Vec<Option<String>>, UnwritablePart> {
     words.iter().map(|word| value(at, word).map(Some)).collect()
 }
 
@@ -189,7 +189,7 @@ fn key_args(
         order,
         on_fail,
     }: &Key,
-) -> Result<[Option<String>; 3], Unwritable> {
+) -> Result<[Option<String>; 3], UnwritablePart> {
     let duplicates = (*duplicates != Duplicates::default())
         .then(|| format!("duplicates={}", duplicates.as_str()));
     let order = order
@@ -202,7 +202,7 @@ fn key_args(
 fn compatibility_tag(
     at: &str,
     compatibility: &Compatibility,
-) -> Result<Option<String>, Unwritable> {
+) -> Result<Option<String>, UnwritablePart> {
     if *compatibility == Compatibility::default() {
         return Ok(None);
     }
@@ -243,14 +243,14 @@ fn drift_tag(drift: &DriftPolicy) -> Option<String> {
     Some(tag("drift", args))
 }
 
-fn rule_tag(at: &str, rule: &Rule) -> Result<String, Unwritable> {
+fn rule_tag(at: &str, rule: &Rule) -> Result<String, UnwritablePart> {
     let Rule {
         title,
         sql,
         on_fail,
     } = rule;
     if sql.contains(['\n', '\r', '\0']) {
-        return Err(Unwritable::new(
+        return Err(UnwritablePart::new(
             format!("{at} @rule"),
             "the expression contains a line break or a zero byte",
         ));
@@ -265,7 +265,7 @@ fn rule_tag(at: &str, rule: &Rule) -> Result<String, Unwritable> {
 }
 
 /// The line of a field: its name, type, tags and description.
-fn field_line(contract: &str, field: &Field) -> Result<String, Unwritable> {
+fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
     let Field {
         name: column,
         ty,
@@ -300,11 +300,12 @@ fn field_line(contract: &str, field: &Field) -> Result<String, Unwritable> {
             on_fail,
         }) = bounds
         {
-            let bound = |side: &str, text: &Option<String>| -> Result<Option<String>, Unwritable> {
-                text.as_ref()
-                    .map(|text| Ok(format!("{side}={}", value(&at, text)?)))
-                    .transpose()
-            };
+            let bound =
+                |side: &str, text: &Option<String>| -> Result<Option<String>, UnwritablePart> {
+                    text.as_ref()
+                        .map(|text| Ok(format!("{side}={}", value(&at, text)?)))
+                        .transpose()
+                };
             let exclusive = exclusive.then(|| "exclusive=true".to_owned());
             parts.push(tag(
                 word,
@@ -364,7 +365,7 @@ fn field_line(contract: &str, field: &Field) -> Result<String, Unwritable> {
     Ok(parts.join("  "))
 }
 
-fn mask_tag(at: &str, mask: &Mask) -> Result<String, Unwritable> {
+fn mask_tag(at: &str, mask: &Mask) -> Result<String, UnwritablePart> {
     let detail = match mask {
         Mask::Null | Mask::Redact | Mask::Hash | Mask::Tokenise | Mask::Encrypt => None,
         Mask::Partial { keep } => Some(format!("keep={keep}")),
@@ -374,7 +375,7 @@ fn mask_tag(at: &str, mask: &Mask) -> Result<String, Unwritable> {
 }
 
 /// A default: an SQL string is written in double quotes, as people do; other SQL stays unchanged.
-fn default_value(at: &str, sql: &str) -> Result<String, Unwritable> {
+fn default_value(at: &str, sql: &str) -> Result<String, UnwritablePart> {
     if let Some(inner) = sql
         .strip_prefix('\'')
         .and_then(|rest| rest.strip_suffix('\''))
@@ -385,7 +386,7 @@ fn default_value(at: &str, sql: &str) -> Result<String, Unwritable> {
         }
     }
     if sql.contains(['\n', '\r', '\0']) {
-        return Err(Unwritable::new(
+        return Err(UnwritablePart::new(
             at,
             "the default contains a line break or a zero byte",
         ));

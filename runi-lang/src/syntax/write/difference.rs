@@ -1,10 +1,10 @@
 //! Finds the part of a contract that changes when its text is parsed again.
 
-use super::Unwritable;
+use super::UnwritablePart;
 use runi_model::contract::{Contract, Field};
 
 /// Returns the first part that differs as an error.
-pub(super) fn check(written: &[Contract], read: &[Contract]) -> Result<(), Unwritable> {
+pub(super) fn check(written: &[Contract], read: &[Contract]) -> Result<(), UnwritablePart> {
     for (n, contract) in written.iter().enumerate() {
         match read.get(n) {
             Some(back) if back == contract => {}
@@ -14,13 +14,13 @@ pub(super) fn check(written: &[Contract], read: &[Contract]) -> Result<(), Unwri
                 .take(n)
                 .any(|other| other.name == contract.name) =>
             {
-                return Err(Unwritable::new(
+                return Err(UnwritablePart::new(
                     &contract.name,
                     "two contracts have this name",
                 ));
             }
             None => {
-                return Err(Unwritable::new(
+                return Err(UnwritablePart::new(
                     &contract.name,
                     "it is missing when the text is parsed again",
                 ));
@@ -28,7 +28,7 @@ pub(super) fn check(written: &[Contract], read: &[Contract]) -> Result<(), Unwri
         }
     }
     match read.get(written.len()) {
-        Some(more) => Err(Unwritable::new(
+        Some(more) => Err(UnwritablePart::new(
             &more.name,
             "some of its text is parsed as another contract",
         )),
@@ -36,7 +36,7 @@ pub(super) fn check(written: &[Contract], read: &[Contract]) -> Result<(), Unwri
     }
 }
 
-fn within(contract: &Contract, back: &Contract) -> Unwritable {
+fn within(contract: &Contract, back: &Contract) -> UnwritablePart {
     for (n, field) in contract.fields.iter().enumerate() {
         if back.fields.get(n) != Some(field) {
             return within_field(&contract.name, field, back.fields.get(n));
@@ -65,13 +65,13 @@ fn within(contract: &Contract, back: &Contract) -> Unwritable {
     let at = changed.map_or(contract.name.clone(), |(part, _)| {
         format!("{} {part}", contract.name)
     });
-    Unwritable::new(at, "it changes when the text is parsed again")
+    UnwritablePart::new(at, "it changes when the text is parsed again")
 }
 
-fn within_field(contract: &str, field: &Field, back: Option<&Field>) -> Unwritable {
+fn within_field(contract: &str, field: &Field, back: Option<&Field>) -> UnwritablePart {
     let at = format!("{contract}.{}", field.name);
     let Some(back) = back.filter(|back| back.name == field.name) else {
-        return Unwritable::new(
+        return UnwritablePart::new(
             at,
             "the name is not unique, or changes when the text is parsed again",
         );
@@ -86,5 +86,5 @@ fn within_field(contract: &str, field: &Field, back: Option<&Field>) -> Unwritab
         .iter()
         .find(|(_, is_equal)| !is_equal)
         .map_or("its unit or description", |(part, _)| *part);
-    Unwritable::new(at, format!("{part} changes when the text is parsed again"))
+    UnwritablePart::new(at, format!("{part} changes when the text is parsed again"))
 }

@@ -16,14 +16,14 @@ use runi_model::contract::{Contract, Field};
 /// A part of a contract that the language cannot express.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{at}` cannot be written in a contract: {why}")]
-pub struct Unwritable {
+pub struct UnwritablePart {
     /// The part: `Trade`, `Trade.price`, `Trade @owner`.
     pub at: String,
     /// The reason.
     pub why: String,
 }
 
-impl Unwritable {
+impl UnwritablePart {
     fn new(at: impl Into<String>, why: impl Into<String>) -> Self {
         // A name may contain a line end, and the message must stay on one line.
         Self {
@@ -37,7 +37,7 @@ impl Unwritable {
 ///
 /// # Errors
 /// The first part that the language cannot express.
-pub fn contract(contract: &Contract) -> Result<String, Unwritable> {
+pub fn contract(contract: &Contract) -> Result<String, UnwritablePart> {
     file(std::slice::from_ref(contract))
 }
 
@@ -45,7 +45,7 @@ pub fn contract(contract: &Contract) -> Result<String, Unwritable> {
 ///
 /// # Errors
 /// The field has a part that the language cannot express.
-pub fn field(field: &Field) -> Result<String, Unwritable> {
+pub fn field(field: &Field) -> Result<String, UnwritablePart> {
     let text = contract(&Contract {
         fields: vec![field.clone()],
         ..Contract::new("C")
@@ -57,7 +57,7 @@ pub fn field(field: &Field) -> Result<String, Unwritable> {
 ///
 /// # Errors
 /// The first part that the language cannot express; two contracts with the same name.
-pub fn file(contracts: &[Contract]) -> Result<String, Unwritable> {
+pub fn file(contracts: &[Contract]) -> Result<String, UnwritablePart> {
     let mut plain = String::new();
     for contract in contracts {
         contract::write(&mut plain, contract)?;
@@ -74,7 +74,7 @@ pub fn file(contracts: &[Contract]) -> Result<String, Unwritable> {
                 .and_then(|range| text.get(..usize::from(range.start())));
             let line = line.map_or(0, |before| before.matches('\n').count());
             let at = text.lines().nth(line).unwrap_or_default().trim();
-            Err(Unwritable::new(at, problem.message.clone()))
+            Err(UnwritablePart::new(at, problem.message.clone()))
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Writes names, values, docstrings and types.
 
-use super::Unwritable;
+use super::UnwritablePart;
 use crate::syntax::text::{common_indentation, quote, without_blank_ends};
 use runi_model::types::DataType;
 
@@ -60,7 +60,7 @@ fn argument_with(argument: &str, allowed: &[char]) -> Option<String> {
 }
 
 /// The name of a field, quoted unless it is one word that is not narration.
-pub(super) fn name(at: &str, text: &str) -> Result<String, Unwritable> {
+pub(super) fn name(at: &str, text: &str) -> Result<String, UnwritablePart> {
     let is_narration = matches!(text, "Given" | "When" | "Then" | "And" | "But");
     if is_ident(text) && !is_narration {
         Ok(text.to_owned())
@@ -76,33 +76,37 @@ pub(super) fn is_ident(text: &str) -> bool {
 }
 
 /// The value of an argument, quoted if it contains special characters. `at` is the part that an error names.
-pub(super) fn value(at: &str, text: &str) -> Result<String, Unwritable> {
+pub(super) fn value(at: &str, text: &str) -> Result<String, UnwritablePart> {
     value_with(at, text, &[])
 }
 
 /// As [`value`]; `allowed` are further characters that need no quotes.
-pub(super) fn value_with(at: &str, value: &str, allowed: &[char]) -> Result<String, Unwritable> {
+pub(super) fn value_with(
+    at: &str,
+    value: &str,
+    allowed: &[char],
+) -> Result<String, UnwritablePart> {
     argument_with(value, allowed).ok_or_else(|| unquotable(at, value))
 }
 
-pub(super) fn quoted(at: &str, value: &str) -> Result<String, Unwritable> {
+pub(super) fn quoted(at: &str, value: &str) -> Result<String, UnwritablePart> {
     text(value).ok_or_else(|| unquotable(at, value))
 }
 
-fn unquotable(at: &str, value: &str) -> Unwritable {
-    Unwritable::new(
+fn unquotable(at: &str, value: &str) -> UnwritablePart {
+    UnwritablePart::new(
         at,
         format!("{value:?} contains a line break or a zero byte"),
     )
 }
 
 /// A docstring for a line that is indented by two spaces.
-pub(super) fn docstring(at: &str, doc: &str) -> Result<String, Unwritable> {
+pub(super) fn docstring(at: &str, doc: &str) -> Result<String, UnwritablePart> {
     if doc.contains("\"\"\"") {
-        return Err(Unwritable::new(at, "the docstring contains `\"\"\"`"));
+        return Err(UnwritablePart::new(at, "the docstring contains `\"\"\"`"));
     }
     if doc.contains(['\r', '\0']) {
-        return Err(Unwritable::new(
+        return Err(UnwritablePart::new(
             at,
             "the docstring contains a carriage return or a zero byte",
         ));
@@ -133,19 +137,19 @@ pub(super) fn docstring(at: &str, doc: &str) -> Result<String, Unwritable> {
 }
 
 /// A type whose values and names are quoted where necessary.
-pub(super) fn data_type(at: &str, ty: &DataType) -> Result<String, Unwritable> {
+pub(super) fn data_type(at: &str, ty: &DataType) -> Result<String, UnwritablePart> {
     nested(at, ty, 0)
 }
 
-fn nested(at: &str, ty: &DataType, depth: usize) -> Result<String, Unwritable> {
+fn nested(at: &str, ty: &DataType, depth: usize) -> Result<String, UnwritablePart> {
     if depth > MAX_DEPTH {
-        return Err(Unwritable::new(at, "the type nests too deeply"));
+        return Err(UnwritablePart::new(at, "the type nests too deeply"));
     }
     Ok(match ty {
         DataType::Decimal { precision, scale }
             if !(1..=38).contains(precision) || *scale < 0 || *scale > *precision as i8 =>
         {
-            return Err(Unwritable::new(
+            return Err(UnwritablePart::new(
                 at,
                 format!("`{ty}` needs a precision from 1 to 38, and a scale up to the precision"),
             ));
@@ -162,10 +166,10 @@ fn nested(at: &str, ty: &DataType, depth: usize) -> Result<String, Unwritable> {
             .to_string()
         }
         DataType::Enum(values) if values.is_empty() => {
-            return Err(Unwritable::new(at, "an enum needs at least one value"));
+            return Err(UnwritablePart::new(at, "an enum needs at least one value"));
         }
         DataType::Enum(values) => {
-            let values: Result<Vec<String>, Unwritable> =
+            let values: Result<Vec<String>, UnwritablePart> =
                 values.iter().map(|text| value(at, text)).collect();
             format!("enum({})", values?.join(", "))
         }
@@ -176,7 +180,7 @@ fn nested(at: &str, ty: &DataType, depth: usize) -> Result<String, Unwritable> {
             nested(at, item, depth + 1)?
         ),
         DataType::Struct(parts) if parts.is_empty() => {
-            return Err(Unwritable::new(at, "a struct needs at least one field"));
+            return Err(UnwritablePart::new(at, "a struct needs at least one field"));
         }
         DataType::Struct(parts) => {
             let part = |(part, ty): &(String, DataType)| {
@@ -188,11 +192,11 @@ fn nested(at: &str, ty: &DataType, depth: usize) -> Result<String, Unwritable> {
                 };
                 Ok(format!("{part}: {}", nested(at, ty, depth + 1)?))
             };
-            let parts: Result<Vec<String>, Unwritable> = parts.iter().map(part).collect();
+            let parts: Result<Vec<String>, UnwritablePart> = parts.iter().map(part).collect();
             format!("struct<{}>", parts?.join(", "))
         }
         DataType::Interval | DataType::Null | DataType::Unknown => {
-            return Err(Unwritable::new(
+            return Err(UnwritablePart::new(
                 at,
                 format!("a field cannot have the type `{ty}`"),
             ));

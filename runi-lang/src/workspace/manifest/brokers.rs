@@ -2,7 +2,7 @@
 
 use super::Connection;
 use super::read::read_reference;
-use crate::workspace::toml_reader::{Reader, Value};
+use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::diagnostics::workspace as problems;
 use runi_model::ir::{Brokers, KAFKA, has_password, scheme};
 use toml::de::DeTable;
@@ -10,16 +10,16 @@ use toml::de::DeTable;
 const WANTED: &str = "an address such as `kafka://one:9092,two:9092` or `kafka://user@host:9093?sasl=scram-sha-512&tls=true`";
 
 /// The `url` of a connection, if it is meant for Kafka.
-pub(super) fn url<'t, 'i>(settings: &'t DeTable<'i>) -> Option<&'t Value<'i>> {
+pub(super) fn url<'t, 'i>(settings: &'t DeTable<'i>) -> Option<&'t TomlValue<'i>> {
     settings
         .get("url")
         .filter(|url| url.get_ref().as_str().and_then(scheme) == Some(KAFKA))
 }
 
 pub(super) fn read(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     settings: &DeTable<'_>,
-    url: &Value<'_>,
+    url: &TomlValue<'_>,
 ) -> Option<Connection> {
     reader.only(
         settings,
@@ -64,9 +64,9 @@ pub(super) fn read(
 
 /// A user needs a password under `key`, and a password needs a user.
 fn check_login(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     settings: &DeTable<'_>,
-    url: &Value<'_>,
+    url: &TomlValue<'_>,
     has_user: bool,
     key: &str,
 ) {

@@ -1,12 +1,12 @@
 //! Reads `[compatibility]` in `Runi.toml`: the defaults for contracts, and the levels of the rules.
 
-use crate::workspace::toml_reader::Reader;
+use crate::workspace::toml_reader::TomlReader;
 use runi_model::compatibility::{CompatibilitySettings, Level, rules};
 use runi_model::contract::{Accept, CompatibilityMode};
 use runi_model::diagnostics::workspace as problems;
 use toml::de::{DeTable, DeValue};
 
-pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> CompatibilitySettings {
+pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> CompatibilitySettings {
     let mut settings = CompatibilitySettings::default();
     let Some(table) = reader.section(
         root,
@@ -57,7 +57,7 @@ pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Compatibility
 }
 
 /// Reads `[[compatibility.accept]]`: accepted changes of the settings, each with a reason, a responsible person and a last day.
-fn accepted(reader: &mut Reader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
+fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
     let Some(value) = table.get("accept") else {
         return Vec::new();
     };

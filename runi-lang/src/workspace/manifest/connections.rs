@@ -1,7 +1,7 @@
 //! `[env.<name>.connections]`: the databases and the brokers of an environment.
 
 use super::read::read_reference;
-use crate::workspace::toml_reader::Reader;
+use crate::workspace::toml_reader::TomlReader;
 use runi_model::diagnostics::workspace as problems;
 use runi_model::ir::{System, database, has_password, scheme};
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ const WANTED_FOR_SNOWFLAKE: &str = "an address such as `snowflake://user@myorg-m
 
 /// Adds the connections of a table to those that are known.
 pub(super) fn read(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
     known: &mut BTreeMap<String, Connection>,
 ) {

@@ -16,10 +16,10 @@ pub use plugins::{PLUGINS, PluginSettings};
 pub use read::{Reading, is_secret_reference, read};
 pub(super) use read::{read_inference, read_keys};
 pub use trust::{Identity, KeyOwner, Policy, Purpose, Requirement, Sigstore, TrustedKey};
-pub use variables::{Variable, Variables};
+pub use variables::{WorkspaceVariable, WorkspaceVariables};
 
 use super::plugin::Installed;
-use super::processing::Processing;
+use super::processing::ProcessingDetails;
 use runi_model::compatibility::CompatibilitySettings;
 use runi_model::diagnostic::{Diagnostic, Place, Severity};
 use runi_model::diagnostics::privacy::without_inference;
@@ -62,7 +62,7 @@ pub struct Manifest {
     /// `[privacy] inference = "deny"`: the rows of an output must not depend on sensitive values that it does not contain.
     pub denies_inference: bool,
     /// What only people know about the processing of personal data.
-    pub processing: Processing,
+    pub processing: ProcessingDetails,
     pub packages: BTreeMap<String, PackageSource>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub plugins: BTreeMap<String, PluginSettings>,
@@ -97,7 +97,7 @@ impl Default for Manifest {
             environments: BTreeMap::from([(dev.name.clone(), dev)]),
             lints: BTreeMap::new(),
             denies_inference: false,
-            processing: Processing::default(),
+            processing: ProcessingDetails::default(),
             packages: BTreeMap::new(),
             plugins: BTreeMap::new(),
             keys: BTreeMap::new(),
@@ -145,11 +145,11 @@ pub struct Environment {
     pub base: Option<String>,
     /// A directory or an address for all outputs. Sources read there what exists.
     pub outputs: Option<String>,
-    pub vars: Variables,
+    pub vars: WorkspaceVariables,
     /// Changed arguments of sources, by view name or `<scenario-slug>.<view name>`.
-    pub sources: BTreeMap<String, Rebind>,
+    pub sources: BTreeMap<String, EndpointOverride>,
     /// Changed arguments of sinks, by sink name or `<scenario-slug>.<sink name>`.
-    pub sinks: BTreeMap<String, Rebind>,
+    pub sinks: BTreeMap<String, EndpointOverride>,
     /// Alert targets by name. A target is a path or an http(s) address.
     pub alerts: BTreeMap<String, String>,
     /// Databases by name.
@@ -169,7 +169,7 @@ pub struct Environment {
 
 /// Arguments that replace those of a tag, or are added to them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct Rebind {
+pub struct EndpointOverride {
     pub args: BTreeMap<String, String>,
 }
 
@@ -236,7 +236,7 @@ impl Environment {
 
     /// The changed arguments of a source. Those for the scenario `slug` take precedence.
     #[must_use]
-    pub fn source(&self, slug: &str, name: &str) -> Option<&Rebind> {
+    pub fn source(&self, slug: &str, name: &str) -> Option<&EndpointOverride> {
         self.sources
             .get(&format!("{slug}.{name}"))
             .or_else(|| self.sources.get(name))
@@ -244,7 +244,7 @@ impl Environment {
 
     /// The changed arguments of a sink. Those for the scenario `slug` take precedence.
     #[must_use]
-    pub fn sink(&self, slug: &str, name: &str) -> Option<&Rebind> {
+    pub fn sink(&self, slug: &str, name: &str) -> Option<&EndpointOverride> {
         self.sinks
             .get(&format!("{slug}.{name}"))
             .or_else(|| self.sinks.get(name))

@@ -1,6 +1,6 @@
 //! `[packages]`: workspaces whose contracts and reusable steps this one uses.
 
-use crate::workspace::toml_reader::Reader;
+use crate::workspace::toml_reader::TomlReader;
 use runi_model::diagnostics::workspace as problems;
 use runi_model::ir::has_password;
 use runi_model::scalar::Version;
@@ -122,7 +122,10 @@ impl PackageSource {
     }
 }
 
-pub(super) fn read(reader: &mut Reader<'_>, root: &DeTable<'_>) -> BTreeMap<String, PackageSource> {
+pub(super) fn read(
+    reader: &mut TomlReader<'_>,
+    root: &DeTable<'_>,
+) -> BTreeMap<String, PackageSource> {
     let mut packages = BTreeMap::new();
     let Some(table) = reader.table(root, "packages") else {
         return packages;

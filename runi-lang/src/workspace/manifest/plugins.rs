@@ -2,7 +2,7 @@
 
 use super::is_package_name;
 use crate::workspace::plugin::is_plain_path;
-use crate::workspace::toml_reader::Reader;
+use crate::workspace::toml_reader::TomlReader;
 use runi_model::ir::PluginLimits;
 use runi_model::scalar::Duration;
 use runi_model::size::parse_bytes;
@@ -24,7 +24,7 @@ pub struct PluginSettings {
 }
 
 pub(super) fn read(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     root: &DeTable<'_>,
 ) -> BTreeMap<String, PluginSettings> {
     let mut plugins = BTreeMap::new();
@@ -90,7 +90,7 @@ pub(super) fn read(
     plugins
 }
 
-fn limits(reader: &mut Reader<'_>, table: &DeTable<'_>) -> PluginLimits {
+fn limits(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> PluginLimits {
     let mut limits = PluginLimits::default();
     let size = |text: &str| parse_bytes(text).filter(|bytes| *bytes >= 1 << 20);
     limits.memory = reader

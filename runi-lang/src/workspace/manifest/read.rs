@@ -3,11 +3,11 @@
 //! Reading never fails. Each problem becomes a diagnostic with its exact place, and the rest is still used, so that a typo in `[env.prod]`
 //! does not hide the problems of a feature.
 
-use super::{EDITIONS, Environment, LintLevel, Manifest, Rebind, SecretSource};
+use super::{EDITIONS, EndpointOverride, Environment, LintLevel, Manifest, SecretSource};
 use super::{connections, packages, stores, trust, variables};
 use crate::workspace::files::leaves_workspace;
-use crate::workspace::processing::{self, Processing};
-use crate::workspace::toml_reader::{Reader, Value, span_of};
+use crate::workspace::processing::{self, ProcessingDetails};
+use crate::workspace::toml_reader::{TomlReader, TomlValue, span_of};
 use runi_model::diagnostic::{Diagnostic, Severity, TextRange};
 use runi_model::diagnostics::workspace as problems;
 use runi_model::diagnostics::{all, find};
@@ -31,7 +31,7 @@ pub struct Reading {
 /// `path` is used in diagnostics.
 #[must_use]
 pub fn read(path: &str, text: &str) -> Reading {
-    let mut reader = Reader::new(path);
+    let mut reader = TomlReader::new(path);
     let mut manifest = Manifest::default();
     let mut rebinds = BTreeMap::new();
     let root = reader.parse(text);
@@ -56,7 +56,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     read_environments(&mut reader, &root, &mut manifest.environments, &mut rebinds);
     read_lints(&mut reader, &root, &mut manifest);
     manifest.denies_inference = read_inference(&mut reader, &root);
-    manifest.processing = Processing::read(&mut reader, &root);
+    manifest.processing = ProcessingDetails::read(&mut reader, &root);
     manifest.packages = packages::read(&mut reader, &root);
     manifest.plugins = super::plugins::read(&mut reader, &root);
     manifest.compatibility = super::compatibility::read(&mut reader, &root);
@@ -80,7 +80,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     }
 }
 
-fn read_workspace(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
+fn read_workspace(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
     let Some(table) = reader.section(
         root,
         "workspace",
@@ -119,7 +119,7 @@ fn read_workspace(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Ma
     );
 }
 
-fn read_paths(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
+fn read_paths(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
     let Some(table) = reader.section(
         root,
         "paths",
@@ -151,7 +151,7 @@ fn read_paths(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manife
 
 /// Reads all environments, each after its `base`.
 fn read_environments(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     root: &DeTable<'_>,
     environments: &mut BTreeMap<String, Environment>,
     rebinds: &mut BTreeMap<(String, String), TextRange>,
@@ -210,7 +210,7 @@ fn read_environments(
 
 /// Reads the settings of an environment. They replace those of its base, which `environment` has.
 fn read_environment(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     mut environment: Environment,
     table: &DeTable<'_>,
     rebinds: &mut BTreeMap<(String, String), TextRange>,
@@ -256,7 +256,7 @@ fn read_environment(
                 (name.clone(), format!("{section}/{}", key.get_ref())),
                 span_of(key),
             );
-            target.insert(key.get_ref().to_string(), Rebind { args });
+            target.insert(key.get_ref().to_string(), EndpointOverride { args });
         }
     }
     if let Some(alerts) = reader.table(table, "alerts") {
@@ -306,7 +306,7 @@ fn is_place(text: &str) -> bool {
 
 /// The references of the keys for hashes, which is under `hash_key`, and for `encrypt`.
 pub(crate) fn read_keys(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
     hash_key: &str,
 ) -> (Option<String>, Option<String>) {
@@ -330,7 +330,7 @@ pub(crate) fn read_keys(
 
 /// The reference of a secret under `key`.
 pub(super) fn read_reference(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
     key: &str,
 ) -> Option<String> {
@@ -364,9 +364,9 @@ pub fn is_secret_reference(text: &str) -> bool {
 }
 
 fn read_secret(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     reference: &str,
-    value: &Value<'_>,
+    value: &TomlValue<'_>,
 ) -> Option<SecretSource> {
     const WANTED: &str = "`{ env = \"VARIABLE\" }`, `{ file = \"path\" }` or `{ generate = true }`";
     let DeValue::Table(table) = value.get_ref() else {
@@ -392,7 +392,7 @@ fn read_secret(
     reader.or_wrong(only, value, reference, WANTED)
 }
 
-fn read_lints(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
+fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Manifest) {
     let Some(table) = reader.table(root, "lints") else {
         return;
     };
@@ -431,7 +431,7 @@ fn read_lints(reader: &mut Reader<'_>, root: &DeTable<'_>, manifest: &mut Manife
 }
 
 /// Reads the table `[privacy]` of the manifest or of a herd. Returns whether it denies inference.
-pub(crate) fn read_inference(reader: &mut Reader<'_>, root: &DeTable<'_>) -> bool {
+pub(crate) fn read_inference(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> bool {
     let Some(table) = reader.section(root, "privacy", processing::KEYS) else {
         return false;
     };

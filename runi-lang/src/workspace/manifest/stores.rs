@@ -1,7 +1,7 @@
 //! `[env.<name>.stores]`: how object stores are reached, as the variables that other tools use.
 
 use super::read::is_secret_reference;
-use crate::workspace::toml_reader::Reader;
+use crate::workspace::toml_reader::TomlReader;
 use runi_model::diagnostics::workspace as problems;
 use std::collections::BTreeMap;
 use toml::de::DeTable;
@@ -13,7 +13,7 @@ const NAMES_OF_KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SSE_KMS_KEY_ID"];
 
 /// Adds the settings of a table to those that are known.
 pub(super) fn read(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     table: &DeTable<'_>,
     known: &mut BTreeMap<String, String>,
 ) {

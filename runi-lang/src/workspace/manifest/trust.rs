@@ -1,6 +1,6 @@
 //! `[keys]`, `[policy]` and `[sigstore]`: whose signatures count, and what must be signed about an artifact.
 
-use crate::workspace::toml_reader::{Reader, Value};
+use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::diagnostics::workspace as problems;
 use runi_model::scalar::Date;
 use serde::{Deserialize, Serialize};
@@ -230,7 +230,7 @@ const KEY_START: &str = "MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAE";
 const KEY_LENGTH: usize = 124;
 
 pub(super) fn read_keys(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     root: &DeTable<'_>,
 ) -> BTreeMap<String, TrustedKey> {
     let mut keys = BTreeMap::new();
@@ -287,7 +287,7 @@ pub(super) fn read_keys(
 }
 
 /// A mistake never gives a key more rights.
-fn read_signs(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> BTreeSet<Purpose> {
+fn read_signs(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> BTreeSet<Purpose> {
     if !settings.contains_key("signs") {
         return Purpose::ALL.into();
     }
@@ -302,9 +302,9 @@ fn read_signs(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> BTreeSet<Purpo
 }
 
 fn read_public(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     settings: &DeTable<'_>,
-    key: &Value<'_>,
+    key: &TomlValue<'_>,
 ) -> Option<KeyOwner> {
     let Some(public) = reader.string(settings, "public") else {
         if !settings.contains_key("public") {
@@ -327,7 +327,7 @@ fn read_public(
     })
 }
 
-fn read_identity(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> Option<KeyOwner> {
+fn read_identity(reader: &mut TomlReader<'_>, settings: &DeTable<'_>) -> Option<KeyOwner> {
     let identity = reader.string(settings, "identity")?;
     let issuer = reader
         .string(settings, "issuer")
@@ -347,7 +347,7 @@ fn read_identity(reader: &mut Reader<'_>, settings: &DeTable<'_>) -> Option<KeyO
     Some(KeyOwner::Identity(new))
 }
 
-pub(super) fn read_sigstore(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Sigstore {
+pub(super) fn read_sigstore(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Sigstore {
     let Some(table) = reader.section(root, "sigstore", &["trusted_root", "signing_config"]) else {
         return Sigstore::default();
     };
@@ -360,7 +360,7 @@ pub(super) fn read_sigstore(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Sigs
 }
 
 /// A date with or without quotes.
-fn read_date(reader: &mut Reader<'_>, key: &str, value: &Value<'_>) -> Option<Date> {
+fn read_date(reader: &mut TomlReader<'_>, key: &str, value: &TomlValue<'_>) -> Option<Date> {
     let text = match value.get_ref() {
         DeValue::String(text) => text.to_string(),
         DeValue::Datetime(date) => date.to_string(),
@@ -374,7 +374,7 @@ fn read_date(reader: &mut Reader<'_>, key: &str, value: &Value<'_>) -> Option<Da
     )
 }
 
-pub(super) fn read_policy(reader: &mut Reader<'_>, root: &DeTable<'_>) -> Policy {
+pub(super) fn read_policy(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Policy {
     let mut policy = Policy::default();
     let Some(table) = reader.section(
         root,

@@ -2,7 +2,7 @@
 
 use crate::check::parse_literal;
 use crate::lower::parse_type;
-use crate::workspace::toml_reader::{Reader, Value};
+use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::glob::MAX_PATH;
 use runi_model::sql::Binding;
 use runi_model::types::{DataType, TimeUnit};
@@ -12,16 +12,16 @@ use toml::de::{DeTable, DeValue};
 
 /// `${name}` in paths, and `$name` in SQL.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Variable {
+pub struct WorkspaceVariable {
     pub ty: DataType,
     /// The canonical literal.
     pub text: String,
 }
 
 /// By name, without `$`.
-pub type Variables = BTreeMap<String, Variable>;
+pub type WorkspaceVariables = BTreeMap<String, WorkspaceVariable>;
 
-impl Variable {
+impl WorkspaceVariable {
     /// The variable with another value of its type.
     ///
     /// # Errors
@@ -43,7 +43,11 @@ impl Variable {
 }
 
 /// Adds the variables of a table to those that are known. A known variable keeps its type.
-pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut Variables) {
+pub(super) fn read(
+    reader: &mut TomlReader<'_>,
+    table: &DeTable<'_>,
+    known: &mut WorkspaceVariables,
+) {
     for (key, value) in table.iter() {
         let name = key.get_ref().as_ref();
         if !name
@@ -71,7 +75,11 @@ pub(super) fn read(reader: &mut Reader<'_>, table: &DeTable<'_>, known: &mut Var
     }
 }
 
-fn variable(reader: &mut Reader<'_>, name: &str, value: &Value<'_>) -> Option<Variable> {
+fn variable(
+    reader: &mut TomlReader<'_>,
+    name: &str,
+    value: &TomlValue<'_>,
+) -> Option<WorkspaceVariable> {
     let (ty, text) = match value.get_ref() {
         DeValue::String(text) if text.len() > MAX_PATH => {
             reader.wrong(value, name, &format!("at most {MAX_PATH} bytes"));
@@ -122,5 +130,5 @@ fn variable(reader: &mut Reader<'_>, name: &str, value: &Value<'_>) -> Option<Va
     let text = parse_literal(&text, &ty)
         .inspect_err(|why| reader.wrong(value, name, &format!("a value of type `{ty}`: {why}")))
         .ok()?;
-    Some(Variable { ty, text })
+    Some(WorkspaceVariable { ty, text })
 }

@@ -3,7 +3,7 @@
 use super::{DeclaredType, is_plain_path};
 use crate::lower::parse_type;
 use crate::workspace::files::Role;
-use crate::workspace::toml_reader::{Reader, Value};
+use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::plugins::invalid_plugin;
 use runi_model::ir::{ConnectorType, Gives, Program, Typed};
@@ -35,7 +35,7 @@ const RESERVED: [&str; 15] = [
     "batch",
 ];
 
-pub(super) struct Interface {
+pub(super) struct PluginInterface {
     pub(super) program: Program,
     /// The other files of the plugin, and where they are named.
     pub(super) files: BTreeMap<String, Place>,
@@ -47,8 +47,8 @@ pub(super) struct Interface {
 }
 
 /// What has errors is left out.
-pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Interface {
-    let mut reader = Reader::new(path);
+pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> PluginInterface {
+    let mut reader = TomlReader::new(path);
     let root = reader.parse(text);
     let keys = [
         "version",
@@ -102,7 +102,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> In
         version.map(Spanned::into_inner),
         reader.string(&root, "license").map(Spanned::into_inner),
     );
-    let mut interface = Interface {
+    let mut interface = PluginInterface {
         program,
         files,
         version,
@@ -155,7 +155,11 @@ fn is_name(name: &str) -> bool {
             .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')
 }
 
-fn signature(reader: &mut Reader<'_>, value: &Value<'_>, is_step: bool) -> Option<(Typed, Gives)> {
+fn signature(
+    reader: &mut TomlReader<'_>,
+    value: &TomlValue<'_>,
+    is_step: bool,
+) -> Option<(Typed, Gives)> {
     let of = if is_step { "a step" } else { "a function" };
     let (table, required): (_, &[&str]) = (
         reader.as_table(value, of)?,
@@ -215,7 +219,7 @@ fn signature(reader: &mut Reader<'_>, value: &Value<'_>, is_step: bool) -> Optio
 }
 
 /// A list such as `["day date", "amount float64"]`.
-fn typed(reader: &mut Reader<'_>, table: &DeTable<'_>, key: &str) -> Option<Typed> {
+fn typed(reader: &mut TomlReader<'_>, table: &DeTable<'_>, key: &str) -> Option<Typed> {
     let items = reader.strings(table, key).unwrap_or_default();
     let mut all = Typed::new();
     for item in &items {
@@ -235,7 +239,7 @@ fn typed(reader: &mut Reader<'_>, table: &DeTable<'_>, key: &str) -> Option<Type
 
 /// Nothing would check the values of an enum or of `json` that a plugin returns.
 fn data_type(
-    reader: &mut Reader<'_>,
+    reader: &mut TomlReader<'_>,
     at: &Spanned<String>,
     text: &str,
     key: &str,
@@ -252,8 +256,8 @@ fn data_type(
 }
 
 fn declared_type(
-    reader: &mut Reader<'_>,
-    value: &Value<'_>,
+    reader: &mut TomlReader<'_>,
+    value: &TomlValue<'_>,
     is_connector: bool,
 ) -> Option<DeclaredType> {
     let of = if is_connector {

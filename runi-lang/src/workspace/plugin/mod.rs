@@ -6,7 +6,7 @@ use super::Workspace;
 use super::files::{FileTree, has_unsafe_characters, leaves_workspace};
 use super::lock::{self, Lock};
 use super::manifest::{Manifest, PACKAGES, PluginSettings};
-use interface::Interface;
+use interface::PluginInterface;
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::plugins::invalid_plugin;
 use runi_model::ir::{Plugin, PluginFiles, PluginFunction, PluginLimits};
@@ -196,7 +196,7 @@ fn read(
             return None;
         }
     };
-    let Interface {
+    let PluginInterface {
         program,
         files: listed,
         version,

@@ -1,12 +1,12 @@
 //! One line per diagnostic: `path:line:column: error[E0101] message`.
 
-use super::{Positions, Sources};
+use super::{LineIndexCache, Sources};
 use crate::diagnostic::Diagnostic;
 use std::fmt::Write as _;
 
 #[must_use]
 pub fn concise(diagnostics: &[Diagnostic], sources: &Sources) -> String {
-    let mut positions = Positions::new(sources);
+    let mut positions = LineIndexCache::new(sources);
     let mut out = String::new();
     for diagnostic in diagnostics {
         let path = &diagnostic.place.path;

@@ -1,6 +1,6 @@
 //! Workflow commands of GitHub Actions: `::error file=…,line=…,col=…,title=…::message`.
 
-use super::{Positions, Sources, repository_path};
+use super::{LineIndexCache, Sources, repository_path};
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::diagnostics::find;
 use std::fmt::Write as _;
@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 /// an empty string.
 #[must_use]
 pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> String {
-    let mut positions = Positions::new(sources);
+    let mut positions = LineIndexCache::new(sources);
     let mut out = String::new();
     for diagnostic in diagnostics {
         let command = match diagnostic.severity {

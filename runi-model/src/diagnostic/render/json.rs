@@ -1,6 +1,6 @@
 //! A JSON array of diagnostics.
 
-use super::{Positions, Sources};
+use super::{LineIndexCache, Sources};
 use crate::diagnostic::{Diagnostic, Fix, Place};
 use crate::diagnostics::find;
 use serde_json::{Value, json as value};
@@ -17,7 +17,7 @@ pub fn json(diagnostics: &[Diagnostic], sources: &Sources) -> String {
 /// As [`json`], for callers that embed the diagnostics in a larger document.
 #[must_use]
 pub fn json_value(diagnostics: &[Diagnostic], sources: &Sources) -> Value {
-    let mut positions = Positions::new(sources);
+    let mut positions = LineIndexCache::new(sources);
     Value::Array(
         diagnostics
             .iter()
@@ -26,7 +26,7 @@ pub fn json_value(diagnostics: &[Diagnostic], sources: &Sources) -> Value {
     )
 }
 
-fn object(diagnostic: &Diagnostic, positions: &mut Positions<'_>) -> Value {
+fn object(diagnostic: &Diagnostic, positions: &mut LineIndexCache<'_>) -> Value {
     let labels: Vec<Value> = diagnostic
         .labels
         .iter()
@@ -51,7 +51,7 @@ fn object(diagnostic: &Diagnostic, positions: &mut Positions<'_>) -> Value {
     })
 }
 
-fn fix_object(fix: &Fix, positions: &mut Positions<'_>) -> Value {
+fn fix_object(fix: &Fix, positions: &mut LineIndexCache<'_>) -> Value {
     let edits: Vec<Value> = fix
         .edits
         .iter()
@@ -60,7 +60,7 @@ fn fix_object(fix: &Fix, positions: &mut Positions<'_>) -> Value {
     value!({ "title": fix.title, "applicability": fix.applicability, "edits": edits })
 }
 
-fn place(place: &Place, positions: &mut Positions<'_>) -> Value {
+fn place(place: &Place, positions: &mut LineIndexCache<'_>) -> Value {
     let mut object = value!({ "path": place.path });
     if let Some((start, end)) = positions.span(place) {
         object["start"] = value!({ "line": start.line, "column": start.column });

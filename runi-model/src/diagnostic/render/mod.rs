@@ -15,7 +15,7 @@ pub use json::{json, json_value};
 pub use position::{LineIndex, Position};
 pub use sarif::{artifact_location, sarif, sarif_log, uri};
 
-use position::Positions;
+use position::LineIndexCache;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

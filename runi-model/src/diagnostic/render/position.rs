@@ -51,12 +51,12 @@ impl<'t> LineIndex<'t> {
 }
 
 /// Caches the line index of each file.
-pub(super) struct Positions<'s> {
+pub(super) struct LineIndexCache<'s> {
     sources: &'s Sources,
     indexes: BTreeMap<&'s str, LineIndex<'s>>,
 }
 
-impl<'s> Positions<'s> {
+impl<'s> LineIndexCache<'s> {
     pub(super) fn new(sources: &'s Sources) -> Self {
         Self {
             sources,

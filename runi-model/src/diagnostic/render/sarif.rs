@@ -1,6 +1,6 @@
 //! SARIF 2.1.0, for code scanning tools.
 
-use super::{Positions, Sources, repository_path};
+use super::{LineIndexCache, Sources, repository_path};
 use crate::diagnostic::{Diagnostic, Fix, Place};
 use crate::diagnostics::find;
 use serde_json::{Value, json as value};
@@ -12,7 +12,7 @@ const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
 /// relative to the repository: the workspace's directory with a trailing `/`, or an empty string.
 #[must_use]
 pub fn sarif(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> String {
-    let mut positions = Positions::new(sources);
+    let mut positions = LineIndexCache::new(sources);
     let ids: Vec<&str> = diagnostics
         .iter()
         .map(|d| d.code.as_str())
@@ -75,7 +75,7 @@ fn rule(id: &str) -> Value {
 }
 
 /// `rule_ids` are the ids of all rules of the log, in order.
-fn result(diagnostic: &Diagnostic, rule_ids: &[&str], positions: &mut Positions<'_>) -> Value {
+fn result(diagnostic: &Diagnostic, rule_ids: &[&str], positions: &mut LineIndexCache<'_>) -> Value {
     let mut text = diagnostic.message.clone();
     for more in diagnostic.notes.iter().chain(&diagnostic.help) {
         text.push('\n');
@@ -115,7 +115,7 @@ fn location(
     place: &Place,
     message: &str,
     id: Option<usize>,
-    positions: &mut Positions<'_>,
+    positions: &mut LineIndexCache<'_>,
 ) -> Value {
     let mut location = value!({});
     if let Some(id) = id {
@@ -131,7 +131,7 @@ fn location(
     location
 }
 
-fn region(place: &Place, positions: &mut Positions<'_>) -> Option<Value> {
+fn region(place: &Place, positions: &mut LineIndexCache<'_>) -> Option<Value> {
     let (start, end) = positions.span(place)?;
     Some(
         value!({ "startLine": start.line, "startColumn": start.column, "endLine": end.line, "endColumn": end.column }),
@@ -176,7 +176,7 @@ pub fn uri(path: &str) -> String {
     out
 }
 
-fn fix_object(fix: &Fix, positions: &mut Positions<'_>) -> Value {
+fn fix_object(fix: &Fix, positions: &mut LineIndexCache<'_>) -> Value {
     let changes: Vec<Value> = fix
         .edits
         .iter()
