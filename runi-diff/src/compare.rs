@@ -106,21 +106,15 @@ pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, Reques
         drafts.extend(draft::features(&before, &after, &plans, &*make_engine()));
     }
     add_scenario_changes(&mut drafts, &plans.changes);
-    // If a feature and its environment change the same sink or source, report it once.
-    let mut further_changes = Vec::new();
-    for changes in [
-        effects,
-        std::mem::take(&mut plans.context_changes),
-        elsewhere.changes,
-        goldens::changes(pair)?,
-    ] {
-        let new: Vec<ScenarioChange> = changes
-            .into_iter()
-            .filter(|change| !is_reported(&drafts, change))
-            .collect();
-        add_scenario_changes(&mut drafts, &new);
-        further_changes.extend(new);
-    }
+    let further_changes = add_unreported_changes(
+        &mut drafts,
+        [
+            effects,
+            std::mem::take(&mut plans.context_changes),
+            elsewhere.changes,
+            goldens::changes(pair)?,
+        ],
+    );
     drafts.extend(draft::settings(pair, &mut diff));
 
     let owners = if drafts.iter().any(DraftItemDiff::has_accepts) {
@@ -152,17 +146,37 @@ pub fn compare(pair: &Pair, options: &CompareOptions<'_>) -> Result<Diff, Reques
 
     diff.sources_before.extend(before.texts);
     diff.sources_after.extend(after.texts);
-    // A scenario may have changed although its file did not. The text of that file is not loaded yet.
-    for ScenarioChange {
-        files: [old, new], ..
-    } in plans.changes.into_iter().chain(further_changes)
-    {
+    add_source_texts(&mut diff, plans.changes.into_iter().chain(further_changes));
+    Ok(diff)
+}
+
+/// Adds the changes that no draft reports yet, and returns them. If a feature and its environment
+/// change the same sink or source, the change is reported once.
+fn add_unreported_changes(
+    drafts: &mut Vec<DraftItemDiff>,
+    groups: impl IntoIterator<Item = Vec<ScenarioChange>>,
+) -> Vec<ScenarioChange> {
+    let mut added = Vec::new();
+    for changes in groups {
+        let new: Vec<ScenarioChange> = changes
+            .into_iter()
+            .filter(|change| !is_reported(&drafts, change))
+            .collect();
+        add_scenario_changes(drafts, &new);
+        added.extend(new);
+    }
+    added
+}
+
+/// A scenario can change although its file did not, in which case its text is not loaded yet.
+fn add_source_texts(diff: &mut Diff, changes: impl Iterator<Item = ScenarioChange>) {
+    for change in changes {
+        let [old, new] = change.files;
         diff.sources_before
             .extend(old.map(|(path, text)| (path.to_string(), text)));
         diff.sources_after
             .extend(new.map(|(path, text)| (path.to_string(), text)));
     }
-    Ok(diff)
 }
 
 /// The errors of the new version, and one warning for each file with errors in the old version.

@@ -304,31 +304,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
         compatibility: "@compatibility", freshness: "@freshness", retention: "@retention", deprecated: "@deprecated", on_fail: "@on_fail",
         drift: "@drift",
     );
-    let names: Vec<&str> = out.fields.iter().map(|field| field.name.as_str()).collect();
-    let there = |key: &Key| {
-        key.columns
-            .iter()
-            .all(|column| names.contains(&column.as_str()))
-    };
-    let primary = out.keys.iter().any(|key| key.primary);
-    for key in old
-        .keys
-        .iter()
-        .filter(|key| there(key) && !(primary && key.primary))
-    {
-        if is_from_source(earlier, |contract| contract.keys.contains(key)) {
-            continue;
-        }
-        if !out
-            .keys
-            .iter()
-            .any(|known| known.primary == key.primary && known.columns == key.columns)
-        {
-            out.keys.push(key.clone());
-            keep(if key.primary { "@key" } else { "@unique" });
-        }
-    }
-    out.keys.sort_by_key(|key| !key.primary);
+    merge_keys(&mut out, old, earlier, &mut keep);
     for rule in old
         .rules
         .iter()
@@ -391,6 +367,35 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
     same_order(&mut out.reserved, &old.reserved);
     same_order(&mut out.accepted, &old.accepted);
     (out, kept)
+}
+
+/// Keeps the hand-written keys of `old` whose columns still exist, and reports each to `keep`.
+fn merge_keys(out: &mut Contract, old: &Contract, earlier: &[Earlier], mut keep: impl FnMut(&str)) {
+    let names: Vec<&str> = out.fields.iter().map(|field| field.name.as_str()).collect();
+    let has_columns = |key: &Key| {
+        key.columns
+            .iter()
+            .all(|column| names.contains(&column.as_str()))
+    };
+    let primary = out.keys.iter().any(|key| key.primary);
+    for key in old
+        .keys
+        .iter()
+        .filter(|key| has_columns(key) && !(primary && key.primary))
+    {
+        if is_from_source(earlier, |contract| contract.keys.contains(key)) {
+            continue;
+        }
+        if !out
+            .keys
+            .iter()
+            .any(|known| known.primary == key.primary && known.columns == key.columns)
+        {
+            out.keys.push(key.clone());
+            keep(if key.primary { "@key" } else { "@unique" });
+        }
+    }
+    out.keys.sort_by_key(|key| !key.primary);
 }
 
 /// Sorts a list in the order of `old`. New items come last.

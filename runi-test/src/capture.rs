@@ -163,40 +163,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
         .map(|node| node.id)
         .collect();
     let mut pipeline = pipeline.clone();
-    for node in &mut pipeline.nodes {
-        let NodeKind::Source(source) = &mut node.kind else {
-            continue;
-        };
-        if let Some(location) = inputs.locations.get(&node.name) {
-            source.location = location.clone();
-        } else if source.previous {
-            // A test does not depend on what earlier runs have written.
-            source.location = Location::new(NO_ROWS, Format::parquet());
-        } else if source.location.encryption_key().is_some() {
-            return Err(CaptureError::Encrypted {
-                source_name: node.name.clone(),
-            });
-        }
-        if source.location.database_file().is_some() {
-            return Err(CaptureError::Database {
-                source_name: node.name.clone(),
-            });
-        }
-        // The engine keeps relative paths inside of the root. An environment can set others.
-        let path = Path::new(&source.location.path);
-        let relative = path
-            .strip_prefix(root)
-            .unwrap_or(path)
-            .to_string_lossy()
-            .replace('\\', "/");
-        if source.location.scheme().is_some() || Path::new(&relative).has_root() {
-            return Err(CaptureError::Outside {
-                source_name: node.name.clone(),
-                path: relative,
-            });
-        }
-        source.location.path = relative;
-    }
+    redirect_sources(&mut pipeline, inputs)?;
     let invalid = pipeline
         .sinks
         .iter()
@@ -266,4 +233,44 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
         keys,
         record,
     })
+}
+
+/// Points the sources at the test's inputs, and rejects those that would read outside the workspace.
+fn redirect_sources(pipeline: &mut Pipeline, inputs: &TestInputs) -> Result<(), CaptureError> {
+    let root = inputs.root.as_path();
+    for node in &mut pipeline.nodes {
+        let NodeKind::Source(source) = &mut node.kind else {
+            continue;
+        };
+        if let Some(location) = inputs.locations.get(&node.name) {
+            source.location = location.clone();
+        } else if source.previous {
+            // A test does not depend on what earlier runs have written.
+            source.location = Location::new(NO_ROWS, Format::parquet());
+        } else if source.location.encryption_key().is_some() {
+            return Err(CaptureError::Encrypted {
+                source_name: node.name.clone(),
+            });
+        }
+        if source.location.database_file().is_some() {
+            return Err(CaptureError::Database {
+                source_name: node.name.clone(),
+            });
+        }
+        // The engine keeps relative paths inside of the root. An environment can set others.
+        let path = Path::new(&source.location.path);
+        let relative = path
+            .strip_prefix(root)
+            .unwrap_or(path)
+            .to_string_lossy()
+            .replace('\\', "/");
+        if source.location.scheme().is_some() || Path::new(&relative).has_root() {
+            return Err(CaptureError::Outside {
+                source_name: node.name.clone(),
+                path: relative,
+            });
+        }
+        source.location.path = relative;
+    }
+    Ok(())
 }

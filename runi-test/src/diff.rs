@@ -5,7 +5,7 @@ mod align;
 pub use crate::golden::GoldenProblem;
 
 use crate::table::{TestRow, TestTable, texts};
-use align::{ApproximateColumn, ApproximateValue, ComparedTables};
+use align::{ApproximateColumn, ApproximateValue, ComparedTables, RowPairs};
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::{DataType, Int64Type, SchemaRef, TimeUnit};
 use runi_engine::json;
@@ -219,6 +219,36 @@ pub(crate) fn compare_in_mode(
         .unwrap_or_default();
     diff.key = key.iter().map(|at| diff.columns[*at].clone()).collect();
     let pairs = tables.pairs(&key, mode.ordered);
+    add_changed_rows(&mut diff, &tables, &pairs);
+    diff.extra = tables
+        .actual
+        .iter()
+        .zip(&pairs.expected)
+        .filter(|(_, partner)| partner.is_none())
+        .map(|(row, _)| row.clone())
+        .collect();
+    if mode.ordered {
+        diff.extra_at = (0..pairs.expected.len())
+            .filter(|at| pairs.expected[*at].is_none())
+            .map(|at| at + 1)
+            .collect();
+        let moved = |(row, to): (usize, usize)| MovedRow {
+            row: row + 1,
+            to: to + 1,
+            cells: tables.actual[to].clone(),
+        };
+        diff.moved = pairs.moved().into_iter().map(moved).collect();
+        diff.unchanged -= diff
+            .moved
+            .iter()
+            .filter(|moved| tables.is_same_row(moved.row - 1, moved.to - 1))
+            .count();
+    }
+    Ok(diff)
+}
+
+/// Classifies each expected row as missing, unchanged or changed, and counts the changes by column.
+fn add_changed_rows(diff: &mut TableDiff, tables: &ComparedTables, pairs: &RowPairs) {
     let mut counts = vec![0; diff.columns.len()];
     for (at, (row, partner)) in tables.expected.iter().zip(&pairs.actual).enumerate() {
         match *partner {
@@ -249,30 +279,6 @@ pub(crate) fn compare_in_mode(
             }
         }
     }
-    diff.extra = tables
-        .actual
-        .iter()
-        .zip(&pairs.expected)
-        .filter(|(_, partner)| partner.is_none())
-        .map(|(row, _)| row.clone())
-        .collect();
-    if mode.ordered {
-        diff.extra_at = (0..pairs.expected.len())
-            .filter(|at| pairs.expected[*at].is_none())
-            .map(|at| at + 1)
-            .collect();
-        let moved = |(row, to): (usize, usize)| MovedRow {
-            row: row + 1,
-            to: to + 1,
-            cells: tables.actual[to].clone(),
-        };
-        diff.moved = pairs.moved().into_iter().map(moved).collect();
-        diff.unchanged -= diff
-            .moved
-            .iter()
-            .filter(|moved| tables.is_same_row(moved.row - 1, moved.to - 1))
-            .count();
-    }
     let counted = diff
         .columns
         .iter()
@@ -285,7 +291,6 @@ pub(crate) fn compare_in_mode(
         })
         .collect();
     diff.by_column.sort_by_key(|changed| Reverse(changed.rows));
-    Ok(diff)
 }
 
 /// Without a shared column, no row can stay.

@@ -15,6 +15,7 @@ use crate::diff::{ComparedColumns, TableDiff, canonical_texts, compare_in_mode};
 use crate::report::{Outcome, row_text};
 use crate::synthetic::ExpectedRejections;
 use crate::table::{TableError, TestRow, TestTable, extension};
+use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use output::{GoldenOutput, output};
 use runi_engine::source::shapes::detect_text;
@@ -87,56 +88,7 @@ pub(crate) fn judge(
             REPEATED_KEY.id, golden.sink
         ));
     }
-    let (mut expected, lines, mut problem) = match TestTable::read(root, path, &schema) {
-        Ok((expected, lines)) => (expected, lines, None),
-        Err(TableError::Missing) => (
-            TestTable::default(),
-            Vec::new(),
-            Some(GoldenProblem::new(
-                &MISSING,
-                path,
-                None,
-                "the file does not exist",
-                UPDATE,
-            )),
-        ),
-        Err(TableError::Content { line, message }) => (
-            TestTable::default(),
-            Vec::new(),
-            Some(GoldenProblem::new(
-                &UNREADABLE,
-                path,
-                line,
-                message,
-                CORRECT,
-            )),
-        ),
-        Err(error @ TableError::Io { .. }) => {
-            return Err(format!(
-                "{}: {error}; remove the file or choose another `output=`, and run `runi test --update`",
-                UNREADABLE.id
-            ));
-        }
-        Err(error) => return Err(format!("{}: {error}", UNREADABLE.id)),
-    };
-    if expected.columns.is_empty() && expected.rows.is_empty() {
-        // A JSON file without rows has no column names, but a CSV file has.
-        let rows = batches[0].num_rows();
-        if problem.is_none() && (rows > 0 || extension(path) == Some("csv")) {
-            let content = if rows > 0 {
-                plural(rows as u64, "row")
-            } else {
-                "columns".to_owned()
-            };
-            let message = format!("the file is empty, but `{}` has {content}", golden.sink);
-            problem = Some(GoldenProblem::new(&EMPTY, path, None, message, UPDATE));
-        }
-        expected.columns = schema
-            .fields()
-            .iter()
-            .map(|field| field.name().clone())
-            .collect();
-    }
+    let (expected, lines, problem) = read_expected(golden, root, &batches[0])?;
     // The first columns of the quarantine are the same in most rows, so they do not tell the reader which row has changed.
     let place = ["stage", "row"].map(str::to_owned);
     if key.is_empty()
@@ -184,6 +136,67 @@ pub(crate) fn judge(
         differences: vec![(golden.sink.clone(), diff)],
         quarantined,
     })
+}
+
+/// Reads the expected rows and their line numbers. A file that is missing or malformed gives an
+/// empty table and a problem, so that `--update` can still replace it.
+fn read_expected(
+    golden: &GoldenNode,
+    root: &Path,
+    actual: &RecordBatch,
+) -> Result<(TestTable, Vec<usize>, Option<GoldenProblem>), String> {
+    let (schema, path) = (actual.schema(), golden.output.as_str());
+    let (mut expected, lines, mut problem) = match TestTable::read(root, path, &schema) {
+        Ok((expected, lines)) => (expected, lines, None),
+        Err(TableError::Missing) => (
+            TestTable::default(),
+            Vec::new(),
+            Some(GoldenProblem::new(
+                &MISSING,
+                path,
+                None,
+                "the file does not exist",
+                UPDATE,
+            )),
+        ),
+        Err(TableError::Content { line, message }) => (
+            TestTable::default(),
+            Vec::new(),
+            Some(GoldenProblem::new(
+                &UNREADABLE,
+                path,
+                line,
+                message,
+                CORRECT,
+            )),
+        ),
+        Err(error @ TableError::Io { .. }) => {
+            return Err(format!(
+                "{}: {error}; remove the file or choose another `output=`, and run `runi test --update`",
+                UNREADABLE.id
+            ));
+        }
+        Err(error) => return Err(format!("{}: {error}", UNREADABLE.id)),
+    };
+    if expected.columns.is_empty() && expected.rows.is_empty() {
+        // A JSON file without rows has no column names, but a CSV file has.
+        let rows = actual.num_rows();
+        if problem.is_none() && (rows > 0 || extension(path) == Some("csv")) {
+            let content = if rows > 0 {
+                plural(rows as u64, "row")
+            } else {
+                "columns".to_owned()
+            };
+            let message = format!("the file is empty, but `{}` has {content}", golden.sink);
+            problem = Some(GoldenProblem::new(&EMPTY, path, None, message, UPDATE));
+        }
+        expected.columns = schema
+            .fields()
+            .iter()
+            .map(|field| field.name().clone())
+            .collect();
+    }
+    Ok((expected, lines, problem))
 }
 
 /// The first column or cell of the file that does not fit the output.

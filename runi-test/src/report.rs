@@ -2,7 +2,7 @@
 
 mod markdown;
 
-use crate::diff::{ChangedCell, InvalidCell, TableDiff};
+use crate::diff::{ChangedCell, ChangedRow, InvalidCell, TableDiff};
 use crate::properties::PropertyFinding;
 use crate::table::TestRow;
 use runi_model::diagnostics::goldens::UNREADABLE;
@@ -172,54 +172,7 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
         )
     };
     for change in diff.changed.iter().take(shown) {
-        let texts = change.cells.iter().map(|cell| {
-            (
-                &cell.column,
-                changed_texts(cell).map(|text| quoted(text.as_deref())),
-            )
-        });
-        if is_golden {
-            // Without a key, the first cells that stay the same tell the reader which row it is.
-            let names_row = |name: &String| {
-                diff.key.contains(name)
-                    || diff.key.is_empty() && change.cells.iter().all(|cell| cell.column != *name)
-            };
-            let name = diff
-                .columns
-                .iter()
-                .zip(&change.actual)
-                .filter(|(column, _)| names_row(column));
-            let name = row_text(
-                name.filter(|(_, cell)| cell.is_some() || !diff.key.is_empty())
-                    .take(diff.key.len().max(2)),
-            );
-            let name = if name.is_empty() {
-                name
-            } else {
-                format!(" ({name})")
-            };
-            let cells: Vec<String> = texts
-                .map(|(column, [old, new])| format!("{column} {old} → {new}"))
-                .collect();
-            line(
-                out,
-                format_args!(
-                    "           ~ row {}{name}: {}",
-                    change.row,
-                    cells.join(", ")
-                ),
-            );
-        } else {
-            for (column, [old, new]) in texts {
-                line(
-                    out,
-                    format_args!(
-                        "           row {}, `{column}`: expected {old}, got {new}",
-                        change.row
-                    ),
-                );
-            }
-        }
+        write_changed_row(out, diff, change, is_golden);
     }
     for (row, cells) in diff.missing.iter().take(shown) {
         line(
@@ -255,6 +208,57 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
     }
     if let Some(columns) = changed_columns(diff) {
         line(out, format_args!("           changed columns: {columns}"));
+    }
+}
+
+fn write_changed_row(out: &mut String, diff: &TableDiff, change: &ChangedRow, is_golden: bool) {
+    let texts = change.cells.iter().map(|cell| {
+        (
+            &cell.column,
+            changed_texts(cell).map(|text| quoted(text.as_deref())),
+        )
+    });
+    if is_golden {
+        // Without a key, the first cells that stay the same tell the reader which row it is.
+        let names_row = |name: &String| {
+            diff.key.contains(name)
+                || diff.key.is_empty() && change.cells.iter().all(|cell| cell.column != *name)
+        };
+        let name = diff
+            .columns
+            .iter()
+            .zip(&change.actual)
+            .filter(|(column, _)| names_row(column));
+        let name = row_text(
+            name.filter(|(_, cell)| cell.is_some() || !diff.key.is_empty())
+                .take(diff.key.len().max(2)),
+        );
+        let name = if name.is_empty() {
+            name
+        } else {
+            format!(" ({name})")
+        };
+        let cells: Vec<String> = texts
+            .map(|(column, [old, new])| format!("{column} {old} → {new}"))
+            .collect();
+        line(
+            out,
+            format_args!(
+                "           ~ row {}{name}: {}",
+                change.row,
+                cells.join(", ")
+            ),
+        );
+    } else {
+        for (column, [old, new]) in texts {
+            line(
+                out,
+                format_args!(
+                    "           row {}, `{column}`: expected {old}, got {new}",
+                    change.row
+                ),
+            );
+        }
     }
 }
 

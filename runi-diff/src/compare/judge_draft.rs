@@ -102,20 +102,7 @@ impl DraftJudge<'_> {
         diff.problems.append(&mut judgement.problems);
         let mut findings = judgement.findings;
 
-        if let Some(problem) = self
-            .errors
-            .iter()
-            .find(|problem| problem.place.path == path)
-        {
-            // The findings may only be consequences of the error, so they should not be approved.
-            for finding in findings
-                .iter_mut()
-                .filter(|finding| !finding.help.is_empty())
-            {
-                finding.help =
-                    format!("fix the file first: {} ({})", problem.message, problem.code);
-            }
-        }
+        self.point_to_compile_error(path, &mut findings);
         if let Some(contract) = &contracts[1] {
             locate_versions(&mut findings, contract);
         }
@@ -129,17 +116,7 @@ impl DraftJudge<'_> {
             }
         }
         if item.kind == ItemKind::Contract {
-            for change in findings.iter_mut().map(|finding| &mut finding.change) {
-                let old_text = |path: &str| {
-                    diff.sources_before
-                        .get(path)
-                        .or_else(|| self.before.texts.get(path))
-                };
-                narrow_to_nested_field(&change.part, &mut change.before, old_text);
-                narrow_to_nested_field(&change.part, &mut change.after, |path| {
-                    self.after.texts.get(path)
-                });
-            }
+            self.narrow_spans(&mut findings, diff);
         }
         let [contract_before, contract_after] =
             contracts.map(|parsed| parsed.map(|parsed| parsed.contract));
@@ -160,6 +137,39 @@ impl DraftJudge<'_> {
             findings,
         });
         Ok(())
+    }
+
+    /// Replaces the help of the findings if the file at `path` does not compile.
+    fn point_to_compile_error(&self, path: &str, findings: &mut [Finding]) {
+        if let Some(problem) = self
+            .errors
+            .iter()
+            .find(|problem| problem.place.path == path)
+        {
+            // The findings may only be consequences of the error, so they should not be approved.
+            for finding in findings
+                .iter_mut()
+                .filter(|finding| !finding.help.is_empty())
+            {
+                finding.help =
+                    format!("fix the file first: {} ({})", problem.message, problem.code);
+            }
+        }
+    }
+
+    /// Narrows the spans of changes inside a nested type to the field that changed.
+    fn narrow_spans(&self, findings: &mut [Finding], diff: &Diff) {
+        for change in findings.iter_mut().map(|finding| &mut finding.change) {
+            let old_text = |path: &str| {
+                diff.sources_before
+                    .get(path)
+                    .or_else(|| self.before.texts.get(path))
+            };
+            narrow_to_nested_field(&change.part, &mut change.before, old_text);
+            narrow_to_nested_field(&change.part, &mut change.after, |path| {
+                self.after.texts.get(path)
+            });
+        }
     }
 
     /// The tagged versions of a contract that its history includes.

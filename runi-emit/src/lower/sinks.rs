@@ -100,32 +100,7 @@ impl<'a> PipelineLowering<'a> {
                 .map(|column| (column.name.as_str(), &column.ty)),
         );
         self.check_columns(&schema)?;
-        let mut items: Vec<String> = input.source.map(|_| name(ROW)).into_iter().collect();
-        for column in &sink.columns {
-            let from = input
-                .schema
-                .get(&column.name)
-                .ok_or_else(|| format!("the missing column `{}`", column.name))?;
-            items.push(item(
-                &cast(self.dialect, name(&column.name), &from.ty, &column.ty)?,
-                &column.name,
-            ));
-        }
-        let is_deleted = sink
-            .mode
-            .delete()
-            .map(|sql| self.condition(sql, &input.schema))
-            .transpose()?;
-        items.push(item(
-            &is_deleted.map_or_else(|| "false".to_owned(), |sql| format!("{sql} is true")),
-            DELETED,
-        ));
-        let mut layers = LayeredQuery::on(&input.name);
-        if !filter.is_empty() {
-            // A route must not be evaluated in rows that were rejected.
-            layers.push(&format!("select * from {}", input.name), true);
-        }
-        layers.push(&(quote::select(&items, &layers.from) + filter), true);
+        let mut layers = self.routed_rows(sink, input, filter)?;
 
         let rows = ScriptRelation {
             name: format!("{stage}:valid"),
@@ -133,19 +108,7 @@ impl<'a> PipelineLowering<'a> {
             source: input.source,
         };
         let record = self.record_of(&rows.schema, &node.sensitive);
-        let mut finite = StageChecks::default();
-        for column in sink.columns.iter().filter(|column| is_float(&column.ty)) {
-            if matches!(sink.location.format, Format::Json { .. })
-                && !column.mask.as_ref().is_some_and(Mask::hides_infinity)
-            {
-                let is_broken = format!("{} in ('nan', 'inf', '-inf')", name(&column.name));
-                finite.add(
-                    format!("finite:{}", column.name),
-                    OnFail::Quarantine,
-                    &is_broken,
-                );
-            }
-        }
+        let finite = finite_checks(sink);
         let columns = [rows.columns(), vec![name(DELETED)]].concat();
         if !finite.rules.is_empty() {
             let passed = ScriptRelation {
@@ -195,6 +158,42 @@ impl<'a> PipelineLowering<'a> {
             rows: self.view(&stage, masked),
             mode: sink.mode.clone(),
         })
+    }
+
+    /// The rows that `filter` routes to the sink, cast to its types and flagged if they are deletes.
+    fn routed_rows(
+        &mut self,
+        sink: &SinkNode,
+        input: &ScriptRelation,
+        filter: &str,
+    ) -> EmitResult<LayeredQuery> {
+        let mut items: Vec<String> = input.source.map(|_| name(ROW)).into_iter().collect();
+        for column in &sink.columns {
+            let from = input
+                .schema
+                .get(&column.name)
+                .ok_or_else(|| format!("the missing column `{}`", column.name))?;
+            items.push(item(
+                &cast(self.dialect, name(&column.name), &from.ty, &column.ty)?,
+                &column.name,
+            ));
+        }
+        let is_deleted = sink
+            .mode
+            .delete()
+            .map(|sql| self.condition(sql, &input.schema))
+            .transpose()?;
+        items.push(item(
+            &is_deleted.map_or_else(|| "false".to_owned(), |sql| format!("{sql} is true")),
+            DELETED,
+        ));
+        let mut layers = LayeredQuery::on(&input.name);
+        if !filter.is_empty() {
+            // A route must not be evaluated in rows that were rejected.
+            layers.push(&format!("select * from {}", input.name), true);
+        }
+        layers.push(&(quote::select(&items, &layers.from) + filter), true);
+        Ok(layers)
     }
 
     /// Lists the settings of a sink that a table does not have.
@@ -296,4 +295,22 @@ impl<'a> PipelineLowering<'a> {
             })
             .collect())
     }
+}
+
+/// JSON cannot represent NaN or infinity, so rows that contain them are quarantined.
+fn finite_checks(sink: &SinkNode) -> StageChecks<'_> {
+    let mut finite = StageChecks::default();
+    for column in sink.columns.iter().filter(|column| is_float(&column.ty)) {
+        if matches!(sink.location.format, Format::Json { .. })
+            && !column.mask.as_ref().is_some_and(Mask::hides_infinity)
+        {
+            let is_broken = format!("{} in ('nan', 'inf', '-inf')", name(&column.name));
+            finite.add(
+                format!("finite:{}", column.name),
+                OnFail::Quarantine,
+                &is_broken,
+            );
+        }
+    }
+    finite
 }

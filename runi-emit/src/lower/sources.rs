@@ -124,50 +124,7 @@ impl<'a> PipelineLowering<'a> {
             } else {
                 name(&column.name)
             };
-            let (value, is_present) = match cells {
-                CellEncoding::Text if column.ty.is_textual() => (cell, None),
-                CellEncoding::Text => (
-                    from_text(self.dialect, &cell, &column.ty)?,
-                    Some(format!("{cell} is not null")),
-                ),
-                CellEncoding::Json => (
-                    from_json(self.dialect, &cell, &column.ty)?,
-                    Some(format!("runi_sql.json_kind({cell}) <> 'null'")),
-                ),
-                CellEncoding::Typed => {
-                    let value = self.dialect.fit(
-                        format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?),
-                        &column.ty,
-                    );
-                    if column.ty.is_numeric() || column.ty == DataType::Date {
-                        let message = format!(
-                            "the column `{}` of `{}` has values that are not `{}`",
-                            column.name, node.name, column.ty
-                        );
-                        self.require(
-                            format!("not exists (select 1 from {table} where {value} <> {cell})"),
-                            &message,
-                        );
-                    }
-                    (value, None)
-                }
-                CellEncoding::Written(sink) => {
-                    let written = sink
-                        .columns
-                        .iter()
-                        .find(|written| written.name == column.name)
-                        .map_or(&column.ty, |written| &written.ty);
-                    let fits = written.is_textual() && column.ty.is_textual()
-                        || runi_engine::sql::types::widens(written, &column.ty);
-                    if !fits {
-                        return Err(format!(
-                            "that `{}` is written as `{written}` and read as `{}`",
-                            column.name, column.ty
-                        ));
-                    }
-                    (cast(self.dialect, cell, written, &column.ty)?, None)
-                }
-            };
+            let (value, is_present) = self.decode_cell(node, column, cell, cells, &table)?;
             items.push(item(&value, &column.name));
             if let Some(is_present) = is_present {
                 let flag = format!("{OWN}cell {}", index + 1);
@@ -177,7 +134,87 @@ impl<'a> PipelineLowering<'a> {
         }
         layers.push(&quote::select(&items, &layers.from), true);
 
-        let record = if cells == CellEncoding::Json {
+        let record = self.raw_record(node, cells);
+        self.records.insert(node.id, (table, record));
+        let rows = ScriptRelation {
+            name: node.name.clone(),
+            schema: node.schema.clone(),
+            source: Some(node.id),
+        };
+        if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
+            self.contract(&mut checks, contract, &rows, &present)?;
+            self.gaps.of_source(contract);
+        }
+        let rows = self.gate(
+            &node.name,
+            checks.query(layers, rows.columns(), true),
+            &checks.rules,
+            rows,
+            "null",
+            &[],
+        );
+        self.nodes.insert(node.id, rows);
+        Ok(())
+    }
+
+    /// SQL for the typed value of a raw cell and, if decoding can fail, for whether the cell is present.
+    fn decode_cell(
+        &mut self,
+        node: &Node,
+        column: &Column,
+        cell: String,
+        cells: CellEncoding<'_>,
+        table: &str,
+    ) -> EmitResult<(String, Option<String>)> {
+        Ok(match cells {
+            CellEncoding::Text if column.ty.is_textual() => (cell, None),
+            CellEncoding::Text => (
+                from_text(self.dialect, &cell, &column.ty)?,
+                Some(format!("{cell} is not null")),
+            ),
+            CellEncoding::Json => (
+                from_json(self.dialect, &cell, &column.ty)?,
+                Some(format!("runi_sql.json_kind({cell}) <> 'null'")),
+            ),
+            CellEncoding::Typed => {
+                let value = self.dialect.fit(
+                    format!("cast({cell} as {})", self.dialect.type_name(&column.ty)?),
+                    &column.ty,
+                );
+                if column.ty.is_numeric() || column.ty == DataType::Date {
+                    let message = format!(
+                        "the column `{}` of `{}` has values that are not `{}`",
+                        column.name, node.name, column.ty
+                    );
+                    self.require(
+                        format!("not exists (select 1 from {table} where {value} <> {cell})"),
+                        &message,
+                    );
+                }
+                (value, None)
+            }
+            CellEncoding::Written(sink) => {
+                let written = sink
+                    .columns
+                    .iter()
+                    .find(|written| written.name == column.name)
+                    .map_or(&column.ty, |written| &written.ty);
+                let fits = written.is_textual() && column.ty.is_textual()
+                    || runi_engine::sql::types::widens(written, &column.ty);
+                if !fits {
+                    return Err(format!(
+                        "that `{}` is written as `{written}` and read as `{}`",
+                        column.name, column.ty
+                    ));
+                }
+                (cast(self.dialect, cell, written, &column.ty)?, None)
+            }
+        })
+    }
+
+    /// SQL for the original record, as the quarantine shows it.
+    fn raw_record(&self, node: &Node, cells: CellEncoding<'_>) -> String {
+        if cells == CellEncoding::Json {
             let fields: Vec<_> = node
                 .schema
                 .names()
@@ -214,27 +251,7 @@ impl<'a> PipelineLowering<'a> {
                     .collect::<Vec<_>>(),
                 &node.sensitive,
             )
-        };
-        self.records.insert(node.id, (table, record));
-        let rows = ScriptRelation {
-            name: node.name.clone(),
-            schema: node.schema.clone(),
-            source: Some(node.id),
-        };
-        if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
-            self.contract(&mut checks, contract, &rows, &present)?;
-            self.gaps.of_source(contract);
         }
-        let rows = self.gate(
-            &node.name,
-            checks.query(layers, rows.columns(), true),
-            &checks.rules,
-            rows,
-            "null",
-            &[],
-        );
-        self.nodes.insert(node.id, rows);
-        Ok(())
     }
 
     /// Fills the table of records.

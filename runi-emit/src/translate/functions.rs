@@ -32,12 +32,8 @@ impl TranslationScope<'_> {
     }
 
     pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> EmitResult<String> {
-        let refused = || {
-            let types: Vec<String> = args.iter().map(|arg| arg.ty.to_string()).collect();
-            format!("the call `{name}({})`", types.join(", "))
-        };
+        let refused = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args)?));
-        let on_texts = args.iter().all(|arg| arg.ty.is_textual());
         let type_name = self.dialect.type_name(ty)?;
         Ok(match (name, args) {
             ("not", [value]) => format!("(not {})", self.scalar(value)?),
@@ -58,37 +54,6 @@ impl TranslationScope<'_> {
                 self.compared(value, false)?,
                 self.list(list)?
             ),
-            // DuckDB has no escape character by default, and the databases differ if a pattern ends with one.
-            ("like", [text, pattern])
-                if constant(pattern).is_some_and(|pattern| !pattern.ends_with('\\')) =>
-            {
-                format!(
-                    "({} like {} escape '\\')",
-                    self.value(text)?,
-                    self.scalar(pattern)?
-                )
-            }
-            ("ilike", [text, pattern])
-                if constant(pattern)
-                    .is_some_and(|pattern| pattern.is_ascii() && !pattern.contains('\\')) =>
-            {
-                format!("({} ilike {})", self.value(text)?, self.scalar(pattern)?)
-            }
-            ("regexp_like", [text, pattern]) => self.search(text, pattern, false)?,
-            ("regexp_like", [text, pattern, flags]) if constant(flags) == Some("i") => {
-                self.search(text, pattern, true)?
-            }
-            ("regexp_replace", [text, rest @ ..]) => match rest
-                .iter()
-                .map(constant)
-                .collect::<Option<Vec<_>>>()
-                .as_deref()
-            {
-                Some([old, new, flags @ ..]) => {
-                    pattern::replace(self.dialect, &self.value(text)?, old, new, &flags.concat())?
-                }
-                _ => return Err(refused()),
-            },
             ("sqrt" | "exp" | "ln" | "log10" | "power" | "signum", _)
                 if args.iter().all(|arg| arg.ty == DataType::Float64) =>
             {
@@ -97,49 +62,6 @@ impl TranslationScope<'_> {
             ("log", [value]) if value.ty == DataType::Float64 => {
                 format!("({} / runi_sql.ln(10))", plain("runi_sql.ln")?)
             }
-            ("lpad" | "rpad", [text, length, fill @ ..]) if text.ty.is_textual() => {
-                let length = number(length)
-                    .filter(|length| *length >= 0)
-                    .ok_or_else(refused)?;
-                let fill = fill
-                    .first()
-                    .map_or(Some(" "), constant)
-                    .filter(|fill| !fill.is_empty() && !fill.contains('\0'));
-                format!(
-                    "{name}({}, {length}, {})",
-                    self.value(text)?,
-                    quote::text(fill.ok_or_else(refused)?)
-                )
-            }
-            ("repeat", [text, count]) => format!(
-                "repeat({}, {})",
-                self.value(text)?,
-                number(count).ok_or_else(refused)?.max(0)
-            ),
-            ("to_char", [time, format]) if is_time(&time.ty) => {
-                times::formatted(&self.value(time)?, constant(format).ok_or_else(refused)?)?
-            }
-            ("to_date", [value]) if on_texts || is_time(&value.ty) => {
-                cast(self.dialect, self.value(value)?, &value.ty, ty)?
-            }
-            ("to_date", [text, format]) if on_texts => {
-                let text = self.value(text)?;
-                format!(
-                    "runi_sql.parsed({}, {text})",
-                    times::date_in(self.dialect, &text, constant(format).ok_or_else(refused)?)?
-                )
-            }
-            ("date_bin", [length, time]) if is_time(&time.ty) => {
-                let time = self.value(time)?;
-                self.typed(
-                    &constant(length)
-                        .and_then(|length| times::bin(&time, length))
-                        .ok_or_else(refused)?,
-                    ty,
-                )?
-            }
-            ("make_date", _) if args.iter().all(|arg| arg.ty == DataType::Int32) => plain(name)?,
-            ("without_exponent", [text]) => self.value(text)?,
             ("coalesce" | "nvl", _) => plain("coalesce")?,
             ("nullif", _) if !is_nested(ty) => plain(name)?,
             ("greatest" | "least", _) => {
@@ -174,6 +96,115 @@ impl TranslationScope<'_> {
                     _ => return Err(refused()),
                 }
             }
+            ("arrow_cast", [value, _]) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
+            ("get_field", [value, path @ ..]) => {
+                let (mut sql, mut at) = (self.scalar(value)?, &value.ty);
+                for key in path {
+                    let (DataType::Struct(fields), Some(key)) = (at, constant(key)) else {
+                        return Err(refused());
+                    };
+                    at = fields
+                        .iter()
+                        .find(|(field, _)| field == key)
+                        .map(|(_, ty)| ty)
+                        .ok_or_else(refused)?;
+                    sql = self.dialect.struct_field(
+                        &sql,
+                        key,
+                        &self.dialect.type_name(at)?,
+                        is_nested(at),
+                    );
+                }
+                sql
+            }
+            ("array_element", [list, index]) => {
+                let index = number(index)
+                    .filter(|index| *index != 0)
+                    .ok_or_else(refused)?;
+                self.dialect
+                    .list_item(&self.scalar(list)?, index, &type_name, is_nested(ty))
+            }
+            _ => {
+                if let Some(sql) = self.pattern_call(name, args)? {
+                    sql
+                } else if let Some(sql) = self.string_call(name, args, ty)? {
+                    sql
+                } else {
+                    self.temporal_call(name, args, ty)?.ok_or_else(refused)?
+                }
+            }
+        })
+    }
+
+    /// Translates `like` and regular expressions. Returns `None` for any other call.
+    fn pattern_call(&self, name: &str, args: &[Scalar]) -> EmitResult<Option<String>> {
+        Ok(Some(match (name, args) {
+            // DuckDB has no escape character by default, and the databases differ if a pattern ends with one.
+            ("like", [text, pattern])
+                if constant(pattern).is_some_and(|pattern| !pattern.ends_with('\\')) =>
+            {
+                format!(
+                    "({} like {} escape '\\')",
+                    self.value(text)?,
+                    self.scalar(pattern)?
+                )
+            }
+            ("ilike", [text, pattern])
+                if constant(pattern)
+                    .is_some_and(|pattern| pattern.is_ascii() && !pattern.contains('\\')) =>
+            {
+                format!("({} ilike {})", self.value(text)?, self.scalar(pattern)?)
+            }
+            ("regexp_like", [text, pattern]) => self.search(text, pattern, false)?,
+            ("regexp_like", [text, pattern, flags]) if constant(flags) == Some("i") => {
+                self.search(text, pattern, true)?
+            }
+            ("regexp_replace", [text, rest @ ..]) => match rest
+                .iter()
+                .map(constant)
+                .collect::<Option<Vec<_>>>()
+                .as_deref()
+            {
+                Some([old, new, flags @ ..]) => {
+                    pattern::replace(self.dialect, &self.value(text)?, old, new, &flags.concat())?
+                }
+                _ => return Err(unsupported_call(name, args)),
+            },
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Translates a string function. Returns `None` for any other call.
+    fn string_call(
+        &self,
+        name: &str,
+        args: &[Scalar],
+        ty: &DataType,
+    ) -> EmitResult<Option<String>> {
+        let refused = || unsupported_call(name, args);
+        let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args)?));
+        let on_texts = args.iter().all(|arg| arg.ty.is_textual());
+        Ok(Some(match (name, args) {
+            ("lpad" | "rpad", [text, length, fill @ ..]) if text.ty.is_textual() => {
+                let length = number(length)
+                    .filter(|length| *length >= 0)
+                    .ok_or_else(refused)?;
+                let fill = fill
+                    .first()
+                    .map_or(Some(" "), constant)
+                    .filter(|fill| !fill.is_empty() && !fill.contains('\0'));
+                format!(
+                    "{name}({}, {length}, {})",
+                    self.value(text)?,
+                    quote::text(fill.ok_or_else(refused)?)
+                )
+            }
+            ("repeat", [text, count]) => format!(
+                "repeat({}, {})",
+                self.value(text)?,
+                number(count).ok_or_else(refused)?.max(0)
+            ),
+            ("without_exponent", [text]) => self.value(text)?,
             ("lower" | "upper", [_]) if on_texts => plain(&format!("runi_sql.{name}"))?,
             ("btrim" | "ltrim" | "rtrim", [text, set @ ..]) if on_texts => {
                 // DuckDB would also remove other kinds of spaces.
@@ -235,6 +266,44 @@ impl TranslationScope<'_> {
                     self.scalar(separator)?
                 )
             }
+            _ => return Ok(None),
+        }))
+    }
+
+    /// Translates a date or time function. Returns `None` for any other call.
+    fn temporal_call(
+        &self,
+        name: &str,
+        args: &[Scalar],
+        ty: &DataType,
+    ) -> EmitResult<Option<String>> {
+        let refused = || unsupported_call(name, args);
+        let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args)?));
+        let on_texts = args.iter().all(|arg| arg.ty.is_textual());
+        Ok(Some(match (name, args) {
+            ("to_char", [time, format]) if is_time(&time.ty) => {
+                times::formatted(&self.value(time)?, constant(format).ok_or_else(refused)?)?
+            }
+            ("to_date", [value]) if on_texts || is_time(&value.ty) => {
+                cast(self.dialect, self.value(value)?, &value.ty, ty)?
+            }
+            ("to_date", [text, format]) if on_texts => {
+                let text = self.value(text)?;
+                format!(
+                    "runi_sql.parsed({}, {text})",
+                    times::date_in(self.dialect, &text, constant(format).ok_or_else(refused)?)?
+                )
+            }
+            ("date_bin", [length, time]) if is_time(&time.ty) => {
+                let time = self.value(time)?;
+                self.typed(
+                    &constant(length)
+                        .and_then(|length| times::bin(&time, length))
+                        .ok_or_else(refused)?,
+                    ty,
+                )?
+            }
+            ("make_date", _) if args.iter().all(|arg| arg.ty == DataType::Int32) => plain(name)?,
             ("date_part", [part, value]) if is_time(&value.ty) => {
                 let part = constant(part).map(str::to_lowercase).ok_or_else(refused)?;
                 let sql = format!("date_part({}, {})", quote::text(&part), self.scalar(value)?);
@@ -251,38 +320,10 @@ impl TranslationScope<'_> {
                     .ok_or_else(refused)?;
                 self.typed(&plain(name)?, ty)?
             }
-            ("arrow_cast", [value, _]) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
             ("now", []) => self.typed("now()", ty)?,
             ("current_date", []) => "current_date".to_owned(),
-            ("get_field", [value, path @ ..]) => {
-                let (mut sql, mut at) = (self.scalar(value)?, &value.ty);
-                for key in path {
-                    let (DataType::Struct(fields), Some(key)) = (at, constant(key)) else {
-                        return Err(refused());
-                    };
-                    at = fields
-                        .iter()
-                        .find(|(field, _)| field == key)
-                        .map(|(_, ty)| ty)
-                        .ok_or_else(refused)?;
-                    sql = self.dialect.struct_field(
-                        &sql,
-                        key,
-                        &self.dialect.type_name(at)?,
-                        is_nested(at),
-                    );
-                }
-                sql
-            }
-            ("array_element", [list, index]) => {
-                let index = number(index)
-                    .filter(|index| *index != 0)
-                    .ok_or_else(refused)?;
-                self.dialect
-                    .list_item(&self.scalar(list)?, index, &type_name, is_nested(ty))
-            }
-            _ => return Err(refused()),
-        })
+            _ => return Ok(None),
+        }))
     }
 
     pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> EmitResult<String> {
@@ -300,42 +341,7 @@ impl TranslationScope<'_> {
             if call.distinct {
                 return Err("`distinct` in a window function".to_owned());
             }
-            let partition = window
-                .partition
-                .iter()
-                .map(|key| self.compared(key, false))
-                .collect::<EmitResult<Vec<_>>>()?
-                .join(", ");
-            let mut keys = window.order.clone();
-            if window.frame.starts_with("range")
-                && window
-                    .frame
-                    .contains(|character: char| character.is_ascii_digit())
-            {
-                // The end of a frame may be outside of the key's type.
-                for key in keys.iter_mut().filter(|key| key.value.ty.is_integer()) {
-                    let kind = ScalarKind::Cast(Box::new(key.value.clone()));
-                    key.value = Scalar {
-                        ty: DataType::Decimal {
-                            precision: 38,
-                            scale: 0,
-                        },
-                        can_fail: false,
-                        kind,
-                    };
-                }
-            }
-            let clauses = [
-                ("partition by ", partition),
-                ("order by ", self.sort_keys(&keys)?),
-                ("", window.frame.clone()),
-            ];
-            let clauses: Vec<String> = clauses
-                .iter()
-                .filter(|(_, sql)| !sql.is_empty())
-                .map(|(word, sql)| format!("{word}{sql}"))
-                .collect();
-            suffix += &format!(" over ({})", clauses.join(" "));
+            suffix += &self.over_clause(window)?;
         }
         let of = |name: &str, args: &str| {
             format!(
@@ -395,20 +401,7 @@ impl TranslationScope<'_> {
                     && !call.distinct
                     && (*ty == DataType::Float64 || matches!(ty, DataType::Decimal { .. })) =>
             {
-                let value = self.typed(&self.value(value)?, ty)?;
-                let middle = |direction: &str| {
-                    format!(
-                        "percentile_disc(0.5) within group (order by {value}{direction}){suffix}"
-                    )
-                };
-                let sum = format!("({} + {})", middle(""), middle(" desc"));
-                let half = if is_float(ty) {
-                    format!("({sum} / 2)")
-                } else {
-                    self.dialect
-                        .divide_decimals((&sum, scale(ty)), ("2", 0), scale(ty))
-                };
-                self.typed(&half, ty)
+                self.median(value, ty, &suffix)
             }
             ("percentile_cont", [value, share])
                 if !is_window && !call.distinct && *ty == DataType::Float64 =>
@@ -469,4 +462,65 @@ impl TranslationScope<'_> {
             _ => Err(refused()),
         }
     }
+
+    /// The `over (…)` clause of a window function, with a leading space.
+    fn over_clause(&self, window: &Window) -> EmitResult<String> {
+        let partition = window
+            .partition
+            .iter()
+            .map(|key| self.compared(key, false))
+            .collect::<EmitResult<Vec<_>>>()?
+            .join(", ");
+        let mut keys = window.order.clone();
+        if window.frame.starts_with("range")
+            && window
+                .frame
+                .contains(|character: char| character.is_ascii_digit())
+        {
+            // The end of a frame may be outside of the key's type.
+            for key in keys.iter_mut().filter(|key| key.value.ty.is_integer()) {
+                let kind = ScalarKind::Cast(Box::new(key.value.clone()));
+                key.value = Scalar {
+                    ty: DataType::Decimal {
+                        precision: 38,
+                        scale: 0,
+                    },
+                    can_fail: false,
+                    kind,
+                };
+            }
+        }
+        let clauses = [
+            ("partition by ", partition),
+            ("order by ", self.sort_keys(&keys)?),
+            ("", window.frame.clone()),
+        ];
+        let clauses: Vec<String> = clauses
+            .iter()
+            .filter(|(_, sql)| !sql.is_empty())
+            .map(|(word, sql)| format!("{word}{sql}"))
+            .collect();
+        Ok(format!(" over ({})", clauses.join(" ")))
+    }
+
+    /// The mean of the two middle values. `suffix` is the `filter` clause, if there is one.
+    fn median(&self, value: &Scalar, ty: &DataType, suffix: &str) -> EmitResult<String> {
+        let value = self.typed(&self.value(value)?, ty)?;
+        let middle = |direction: &str| {
+            format!("percentile_disc(0.5) within group (order by {value}{direction}){suffix}")
+        };
+        let sum = format!("({} + {})", middle(""), middle(" desc"));
+        let half = if is_float(ty) {
+            format!("({sum} / 2)")
+        } else {
+            self.dialect
+                .divide_decimals((&sum, scale(ty)), ("2", 0), scale(ty))
+        };
+        self.typed(&half, ty)
+    }
+}
+
+fn unsupported_call(name: &str, args: &[Scalar]) -> String {
+    let types: Vec<String> = args.iter().map(|arg| arg.ty.to_string()).collect();
+    format!("the call `{name}({})`", types.join(", "))
 }

@@ -236,63 +236,8 @@ impl TranslationScope<'_> {
                     ..select
                 }
             }
-            RelationKind::Filter(input, condition) => {
-                let mut select = self.up_to(input, SelectClause::Group)?;
-                if condition.can_fail {
-                    // The offset keeps the database from evaluating the condition in rows that joins and other conditions remove.
-                    let safe = self.values(&select.columns, &safe_parts(condition))?;
-                    if select.last == SelectClause::Group {
-                        &mut select.having
-                    } else {
-                        &mut select.filters
-                    }
-                    .extend(safe);
-                    select = self.nested(
-                        &DialectSelect {
-                            end: "\noffset 0".to_owned(),
-                            ..select
-                        },
-                        input,
-                        "rows",
-                    );
-                }
-                let condition = TranslationScope {
-                    columns: &select.columns,
-                    ..*self
-                }
-                .scalar(condition)?;
-                if select.last == SelectClause::Group {
-                    &mut select.having
-                } else {
-                    &mut select.filters
-                }
-                .push(condition);
-                DialectSelect {
-                    last: select.last.max(SelectClause::Where),
-                    ..select
-                }
-            }
-            RelationKind::Group(input, keys, aggregates) => {
-                let select = self.up_to(input, SelectClause::Where)?;
-                let mut columns = self.values(&select.columns, keys)?;
-                let group = if columns.is_empty() {
-                    String::new()
-                } else {
-                    format!("\ngroup by {}", columns.join(", "))
-                };
-                columns.extend(self.values(&select.columns, aggregates)?);
-                // Without keys, only an aggregate among the columns makes one row of all. So these must not be replaced.
-                DialectSelect {
-                    last: if keys.is_empty() {
-                        SelectClause::Columns
-                    } else {
-                        SelectClause::Group
-                    },
-                    columns,
-                    group,
-                    ..select
-                }
-            }
+            RelationKind::Filter(input, condition) => self.filter(input, condition)?,
+            RelationKind::Group(input, keys, aggregates) => self.group(input, keys, aggregates)?,
             RelationKind::Window(input, functions) => {
                 let mut select = self.up_to(input, SelectClause::Group)?;
                 let added = self.values(&select.columns, functions)?;
@@ -339,6 +284,70 @@ impl TranslationScope<'_> {
                     ..select
                 }
             }
+        })
+    }
+
+    fn filter(&self, input: &Relation, condition: &Scalar) -> EmitResult<DialectSelect> {
+        let mut select = self.up_to(input, SelectClause::Group)?;
+        if condition.can_fail {
+            // The offset keeps the database from evaluating the condition in rows that joins and other conditions remove.
+            let safe = self.values(&select.columns, &safe_parts(condition))?;
+            if select.last == SelectClause::Group {
+                &mut select.having
+            } else {
+                &mut select.filters
+            }
+            .extend(safe);
+            select = self.nested(
+                &DialectSelect {
+                    end: "\noffset 0".to_owned(),
+                    ..select
+                },
+                input,
+                "rows",
+            );
+        }
+        let condition = TranslationScope {
+            columns: &select.columns,
+            ..*self
+        }
+        .scalar(condition)?;
+        if select.last == SelectClause::Group {
+            &mut select.having
+        } else {
+            &mut select.filters
+        }
+        .push(condition);
+        Ok(DialectSelect {
+            last: select.last.max(SelectClause::Where),
+            ..select
+        })
+    }
+
+    fn group(
+        &self,
+        input: &Relation,
+        keys: &[Scalar],
+        aggregates: &[Scalar],
+    ) -> EmitResult<DialectSelect> {
+        let select = self.up_to(input, SelectClause::Where)?;
+        let mut columns = self.values(&select.columns, keys)?;
+        let group = if columns.is_empty() {
+            String::new()
+        } else {
+            format!("\ngroup by {}", columns.join(", "))
+        };
+        columns.extend(self.values(&select.columns, aggregates)?);
+        // Without keys, only an aggregate among the columns makes one row of all. So these must not be replaced.
+        Ok(DialectSelect {
+            last: if keys.is_empty() {
+                SelectClause::Columns
+            } else {
+                SelectClause::Group
+            },
+            columns,
+            group,
+            ..select
         })
     }
 

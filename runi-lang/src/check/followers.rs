@@ -5,12 +5,13 @@
 
 use super::column::find;
 use super::location::{ResolvedEndpoint, SinkMode};
-use super::scenario::ScenarioChecker;
+use super::scenario::{ScenarioChecker, ScenarioView};
 use super::sinks::CheckedSink;
-use runi_model::contract::Duplicates;
+use crate::ast::SinkTag;
+use runi_model::contract::{Contract, Duplicates};
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::changes::cannot_follow;
-use runi_model::ir::{DELETED_FIELD, Format, NodeKind, Route, RowAction, RowsNode};
+use runi_model::ir::{DELETED_FIELD, Format, NodeKind, Route, RowAction, RowsNode, SinkNode};
 use runi_model::types::DataType;
 
 fn is_followed(source: &ResolvedEndpoint) -> bool {
@@ -76,87 +77,20 @@ fn problems(
     sinks: &[CheckedSink],
     inputs: &[Option<usize>],
 ) -> Vec<(TextRange, String, String)> {
-    const APART: &str = "follow the table in one scenario, and read the follower in another";
+    if let Some(problem) = step_problem(checker) {
+        return vec![problem];
+    }
     let scenario = checker.scenario;
-    let only = |range: TextRange, message: &str, help: &str| {
-        vec![(range, message.to_owned(), help.to_owned())]
-    };
-    if let Some(second) = scenario.sources.get(1) {
-        return only(
-            second.range,
-            "a scenario that follows a table cannot have a second source",
-            APART,
-        );
-    }
-    if let Some(window) = &scenario.window {
-        return only(
-            window.range,
-            "a window cannot take back the rows that are changed or deleted",
-            APART,
-        );
-    }
-    let kind = |view: &usize| {
-        checker
-            .nodes
-            .get(checker.views.get(*view)?.node.index())
-            .map(|node| &node.kind)
-    };
-    if let Some((step, _)) = scenario
-        .steps
-        .iter()
-        .zip(&checker.step_views)
-        .find(|(_, view)| matches!(kind(view), Some(NodeKind::Query(_))))
-    {
-        return only(
-            step.range,
-            "a `select` gets only the rows that have changed, and does not keep their order",
-            APART,
-        );
-    }
-    for (step, view) in scenario.steps.iter().zip(&checker.step_views) {
-        if let Some(NodeKind::Rows(rows)) = kind(view)
-            && let Some(function) = random_function(rows)
-        {
-            let message = format!(
-                "with `{function}()`, the old version of a row would not remove what it has added"
-            );
-            return only(
-                step.range,
-                &message,
-                "compute the value from the row, for example with `md5(cast(id as varchar))`",
-            );
-        }
-    }
-    let (Some(source), Some(NodeKind::Source(node))) = (scenario.sources.first(), kind(&0)) else {
+    let (Some(source), Some(NodeKind::Source(node))) =
+        (scenario.sources.first(), node_kind(checker, 0))
+    else {
         return Vec::new();
     };
     let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else {
         return Vec::new();
     };
-    let name = &contract.name;
-    if !contract
-        .field(DELETED_FIELD)
-        .is_some_and(|field| matches!(field.ty, DataType::Boolean | DataType::Unknown))
-    {
-        let message = format!("`{name}` needs a boolean field that tells which rows are deleted");
-        return only(
-            source.range,
-            &message,
-            &format!("add `{DELETED_FIELD}  boolean  @required` to `{name}`"),
-        );
-    }
-    if let Some(key) = contract.unique_columns().next() {
-        let key = key.join(", ");
-        let message = format!(
-            "the old and the new version of a row have the same `{key}`, so it cannot be a key of `{name}`"
-        );
-        return only(
-            source.range,
-            &message,
-            &format!(
-                "give only the contract of the sink a key: `@key({key}, duplicates=keep_last)`"
-            ),
-        );
+    if let Some((message, help)) = contract_problem(contract) {
+        return vec![(source.range, message, help)];
     }
     let mut problems = Vec::new();
     for ((sink, checked), input) in scenario.sinks.iter().zip(sinks).zip(inputs) {
@@ -173,58 +107,153 @@ fn problems(
         else {
             continue;
         };
-        let deleted = find(&view.cols, DELETED_FIELD).filter(|col| col.is_unchanged());
-        let key = node
-            .contract
-            .iter()
-            .flat_map(|binding| &binding.contract.keys)
-            .find(|key| key.primary);
-        let mut unique = node
-            .contract
-            .iter()
-            .flat_map(|binding| binding.contract.unique_columns());
-        let (message, help) = if !deleted.is_some_and(|col| {
-            col.origins
-                .keys()
-                .all(|origin| origin.column == DELETED_FIELD)
-        }) {
-            (
-                format!("a step drops or changes `{DELETED_FIELD}`"),
-                "leave it as it is; `keep where` removes other rows".to_owned(),
-            )
-        } else if checked.endpoint.mode != SinkMode::Merge
-            || sink.args.text("delete").map(str::trim) != Some(DELETED_FIELD)
-        {
-            (
-                "this sink would not follow the table".to_owned(),
-                format!("write to a table, with `mode=merge, delete=\"{DELETED_FIELD}\"`"),
-            )
-        } else if let Some(key) =
-            key.filter(|key| key.duplicates != Duplicates::KeepLast || key.order.is_some())
-        {
-            let help = format!(
-                "write `@key({}, duplicates=keep_last)` in the contract of the sink, without `order=`",
-                key.columns.join(", ")
-            );
-            (
-                "the new version of a row must replace the old one".to_owned(),
-                help,
-            )
-        } else if let Some(other) =
-            unique.find(|other| key.is_some_and(|key| key.columns != *other))
-        {
-            let message = format!(
-                "a batch has only the rows that have changed, so it cannot tell whether `{}` is unique",
-                other.join(", ")
-            );
-            (
-                message,
-                "remove the `@unique`, and let PostgreSQL check it".to_owned(),
-            )
-        } else {
-            continue;
-        };
-        problems.push((sink.range, message, help));
+        if let Some((message, help)) = sink_problem(sink, checked, node, view) {
+            problems.push((sink.range, message, help));
+        }
     }
     problems
+}
+
+fn node_kind<'c>(checker: &'c ScenarioChecker<'_, '_>, view: usize) -> Option<&'c NodeKind> {
+    checker
+        .nodes
+        .get(checker.views.get(view)?.node.index())
+        .map(|node| &node.kind)
+}
+
+/// The first source, window or step that cannot process a change feed.
+fn step_problem(checker: &ScenarioChecker<'_, '_>) -> Option<(TextRange, String, String)> {
+    const APART: &str = "follow the table in one scenario, and read the follower in another";
+    let scenario = checker.scenario;
+    let problem = |range: TextRange, message: &str, help: &str| {
+        Some((range, message.to_owned(), help.to_owned()))
+    };
+    if let Some(second) = scenario.sources.get(1) {
+        return problem(
+            second.range,
+            "a scenario that follows a table cannot have a second source",
+            APART,
+        );
+    }
+    if let Some(window) = &scenario.window {
+        return problem(
+            window.range,
+            "a window cannot take back the rows that are changed or deleted",
+            APART,
+        );
+    }
+    if let Some((step, _)) = scenario
+        .steps
+        .iter()
+        .zip(&checker.step_views)
+        .find(|(_, view)| matches!(node_kind(checker, **view), Some(NodeKind::Query(_))))
+    {
+        return problem(
+            step.range,
+            "a `select` gets only the rows that have changed, and does not keep their order",
+            APART,
+        );
+    }
+    for (step, view) in scenario.steps.iter().zip(&checker.step_views) {
+        if let Some(NodeKind::Rows(rows)) = node_kind(checker, *view)
+            && let Some(function) = random_function(rows)
+        {
+            let message = format!(
+                "with `{function}()`, the old version of a row would not remove what it has added"
+            );
+            return problem(
+                step.range,
+                &message,
+                "compute the value from the row, for example with `md5(cast(id as varchar))`",
+            );
+        }
+    }
+    None
+}
+
+/// The message and help if the source's contract cannot describe a change feed.
+fn contract_problem(contract: &Contract) -> Option<(String, String)> {
+    let name = &contract.name;
+    if !contract
+        .field(DELETED_FIELD)
+        .is_some_and(|field| matches!(field.ty, DataType::Boolean | DataType::Unknown))
+    {
+        let message = format!("`{name}` needs a boolean field that tells which rows are deleted");
+        return Some((
+            message,
+            format!("add `{DELETED_FIELD}  boolean  @required` to `{name}`"),
+        ));
+    }
+    if let Some(key) = contract.unique_columns().next() {
+        let key = key.join(", ");
+        let message = format!(
+            "the old and the new version of a row have the same `{key}`, so it cannot be a key of `{name}`"
+        );
+        return Some((
+            message,
+            format!(
+                "give only the contract of the sink a key: `@key({key}, duplicates=keep_last)`"
+            ),
+        ));
+    }
+    None
+}
+
+/// The message and help if a sink would not mirror the source table.
+fn sink_problem(
+    sink: &SinkTag,
+    checked: &CheckedSink,
+    node: &SinkNode,
+    view: &ScenarioView,
+) -> Option<(String, String)> {
+    let deleted = find(&view.cols, DELETED_FIELD).filter(|col| col.is_unchanged());
+    let key = node
+        .contract
+        .iter()
+        .flat_map(|binding| &binding.contract.keys)
+        .find(|key| key.primary);
+    let mut unique = node
+        .contract
+        .iter()
+        .flat_map(|binding| binding.contract.unique_columns());
+    let (message, help) = if !deleted.is_some_and(|col| {
+        col.origins
+            .keys()
+            .all(|origin| origin.column == DELETED_FIELD)
+    }) {
+        (
+            format!("a step drops or changes `{DELETED_FIELD}`"),
+            "leave it as it is; `keep where` removes other rows".to_owned(),
+        )
+    } else if checked.endpoint.mode != SinkMode::Merge
+        || sink.args.text("delete").map(str::trim) != Some(DELETED_FIELD)
+    {
+        (
+            "this sink would not follow the table".to_owned(),
+            format!("write to a table, with `mode=merge, delete=\"{DELETED_FIELD}\"`"),
+        )
+    } else if let Some(key) =
+        key.filter(|key| key.duplicates != Duplicates::KeepLast || key.order.is_some())
+    {
+        let help = format!(
+            "write `@key({}, duplicates=keep_last)` in the contract of the sink, without `order=`",
+            key.columns.join(", ")
+        );
+        (
+            "the new version of a row must replace the old one".to_owned(),
+            help,
+        )
+    } else if let Some(other) = unique.find(|other| key.is_some_and(|key| key.columns != *other)) {
+        let message = format!(
+            "a batch has only the rows that have changed, so it cannot tell whether `{}` is unique",
+            other.join(", ")
+        );
+        (
+            message,
+            "remove the `@unique`, and let PostgreSQL check it".to_owned(),
+        )
+    } else {
+        return None;
+    };
+    Some((message, help))
 }

@@ -101,40 +101,20 @@ pub(crate) fn check_leaks(
         if !col.is_sensitive() {
             continue;
         }
-        // What the cells still show behind the mask.
-        let shown_value = mask.and_then(|mask| {
-            let shown = col
-                .value
-                .iter()
-                .find(|influencer| !col.masks_for(&influencer.field).contains(mask))?;
-            Some((shown, shown.field.labels.first()?, String::new()))
-        });
-        // A mask hides a value only if nobody can put guesses beside it. Encrypted values cannot be compared.
-        let open = mask
-            .filter(|mask| !matches!(mask, Mask::Redact | Mask::Encrypt))
-            .and_then(|mask| col.open_origin(mask));
-        let compared = open
-            .and_then(|_| col.value.iter().next())
-            .and_then(|shown| Some((shown, shown.field.labels.first()?, String::new())));
-        let problem = match mask.map(Mask::name) {
-            None => MaskProblem::Missing,
-            Some(mask) if shown_value.is_none() && compared.is_some() => {
-                MaskProblem::Comparable(mask, open.unwrap_or_default())
-            }
-            Some(mask) if shown_value.is_some() => MaskProblem::ShowsValues(mask),
-            Some(mask) => MaskProblem::ShowsNulls(mask),
-        };
+        let (problem, exposed) = mask_problem(col, mask);
         let labels = if mask.is_some() { col.presence() } else { &all };
-        let refused = shown_value.or(compared).or_else(|| {
-            let mut influencers = labels.iter();
-            influencers.find_map(|influencer| {
-                influencer
-                    .field
-                    .labels
-                    .iter()
-                    .find_map(|label| Some((influencer, label, accepts(label).err()?)))
-            })
-        });
+        let refused = exposed
+            .map(|(influencer, label)| (influencer, label, String::new()))
+            .or_else(|| {
+                let mut influencers = labels.iter();
+                influencers.find_map(|influencer| {
+                    influencer
+                        .field
+                        .labels
+                        .iter()
+                        .find_map(|label| Some((influencer, label, accepts(label).err()?)))
+                })
+            });
         // The rows may depend on a field whose values the readers see anyway.
         if refused.is_none() && mask.is_none() && col.shows_every_value() {
             shown.unmasked.merge(&all);
@@ -174,6 +154,40 @@ pub(crate) fn check_leaks(
         ctx.emit(diagnostic);
     }
     shown
+}
+
+/// What the mask of a column fails to hide, and the sensitive field whose value it exposes, if any.
+fn mask_problem<'c>(
+    col: &'c TracedColumn,
+    mask: Option<&'c Mask>,
+) -> (
+    MaskProblem<'c>,
+    Option<(&'c SensitiveInfluence, &'c PrivacyLabel)>,
+) {
+    // What the cells still show behind the mask.
+    let shown_value = mask.and_then(|mask| {
+        let shown = col
+            .value
+            .iter()
+            .find(|influencer| !col.masks_for(&influencer.field).contains(mask))?;
+        Some((shown, shown.field.labels.first()?))
+    });
+    // A mask hides a value only if nobody can put guesses beside it. Encrypted values cannot be compared.
+    let open = mask
+        .filter(|mask| !matches!(mask, Mask::Redact | Mask::Encrypt))
+        .and_then(|mask| col.open_origin(mask));
+    let compared = open
+        .and_then(|_| col.value.iter().next())
+        .and_then(|shown| Some((shown, shown.field.labels.first()?)));
+    let problem = match mask.map(Mask::name) {
+        None => MaskProblem::Missing,
+        Some(mask) if shown_value.is_none() && compared.is_some() => {
+            MaskProblem::Comparable(mask, open.unwrap_or_default())
+        }
+        Some(mask) if shown_value.is_some() => MaskProblem::ShowsValues(mask),
+        Some(mask) => MaskProblem::ShowsNulls(mask),
+    };
+    (problem, shown_value.or(compared))
 }
 
 fn leak(

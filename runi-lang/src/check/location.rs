@@ -282,13 +282,7 @@ pub(crate) fn resolve_endpoint(
         .into_iter()
         .map(|(key, value)| (key.to_owned(), argument(value)))
         .collect();
-    let ty = args
-        .items
-        .iter()
-        .find(|arg| arg.name.as_ref().is_some_and(|name| name.value == "type"));
-    let is_unbounded = ty
-        .and_then(|ty| ConnectorType::find(ty.value.value.as_str()))
-        .is_some_and(|ty| ty.is_unbounded);
+    let is_unbounded = has_unbounded_type(args);
     let mut is_valid = true;
     for value in values.values_mut() {
         match ctx.interpolate(&value.text, &value.place) {
@@ -343,15 +337,8 @@ pub(crate) fn resolve_endpoint(
         .get("table")
         .map(|value| value.text.clone())
         .filter(|table| !table.is_empty());
-    let names = |name| {
-        values
-            .get(name)
-            .into_iter()
-            .flat_map(|value| value.text.split(','))
-            .map(|name| name.trim().to_owned())
-            .collect()
-    };
-    let (partition, by) = (names("partition"), names("by"));
+    let partition = column_list(values.get("partition"));
+    let by = column_list(values.get("by"));
     ResolvedEndpoint {
         location: location.filter(|_| is_valid),
         mode,
@@ -368,6 +355,25 @@ pub(crate) fn resolve_endpoint(
         table,
         place,
     }
+}
+
+/// Whether the tag itself names an unbounded connector, whatever the environment overrides.
+fn has_unbounded_type(args: &TagArgs) -> bool {
+    let ty = args
+        .items
+        .iter()
+        .find(|arg| arg.name.as_ref().is_some_and(|name| name.value == "type"));
+    ty.and_then(|ty| ConnectorType::find(ty.value.value.as_str()))
+        .is_some_and(|ty| ty.is_unbounded)
+}
+
+/// The comma-separated names in an argument.
+fn column_list(argument: Option<&EndpointArgument>) -> Vec<String> {
+    argument
+        .into_iter()
+        .flat_map(|value| value.text.split(','))
+        .map(|name| name.trim().to_owned())
+        .collect()
 }
 
 /// The directory of the table `silver.trades`.

@@ -140,95 +140,19 @@ pub(crate) fn apply_signature(
     views: &[(String, Vec<TracedColumn>)],
 ) -> Option<AppliedSignature> {
     let errors_before = ctx.error_count();
-    let mut bindings = Vec::new();
-    let mut read: Vec<&TracedColumn> = Vec::new();
-    let (mut visible, mut tables) = (Vec::new(), Vec::new());
-    // The parameter, the passed column, and its type in the signature.
-    let mut assignable: Vec<(String, String, DataType)> = Vec::new();
-    let mut passed_columns: BTreeMap<String, Place> = BTreeMap::new();
     check_argument_names(ctx, entry, step);
-    for param in &entry.params {
-        let Some((text, place)) = argument(ctx, entry, step, param) else {
-            continue;
-        };
-        match &param.ty {
-            ParamType::Value(ty) => match literal::parse(&text, ty) {
-                Ok(text) => bindings.push((
-                    param.name.clone(),
-                    Binding::Value {
-                        ty: ty.clone(),
-                        text: Some(text),
-                    },
-                )),
-                Err(why) => ctx.emit(types::bad_value(place, &text, ty, &why)),
-            },
-            ParamType::Column(ty) => match find(input, &text) {
-                Some(col) => {
-                    if !is_interchangeable(&col.column.ty, ty) {
-                        ctx.emit(types::parameter_type(
-                            place.clone(),
-                            &text,
-                            &col.column.ty,
-                            &param.name,
-                            ty,
-                        ));
-                    }
-                    match passed_columns.insert(text.clone(), place.clone()) {
-                        // The body, which is not checked here, may assign both parameters.
-                        Some(first) => ctx.emit(types::column_passed_twice(place, &text, first)),
-                        None => {
-                            assignable.push((format!("${}", param.name), text.clone(), ty.clone()))
-                        }
-                    }
-                    read.push(col);
-                    visible.push((text.clone(), ty.clone()));
-                    bindings.push((param.name.clone(), Binding::Column(text)));
-                }
-                None => ctx.emit(unknown_column(place, &text, "", &names(input))),
-            },
-            ParamType::Table(contract) => match views.iter().find(|(name, _)| *name == text) {
-                Some((name, cols)) => {
-                    let columns = table_columns(ctx, place, name, cols, contract, &mut read);
-                    tables.extend(columns.map(|columns| (name.clone(), columns)));
-                    bindings.push((param.name.clone(), Binding::Table(text)));
-                }
-                None => {
-                    let known: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
-                    ctx.emit(unknown_view(place, &text, &known, false));
-                }
-            },
-        }
-    }
-    for (name, ty) in &entry.needs {
-        match find(input, name) {
-            Some(col)
-                if is_interchangeable(&col.column.ty, ty)
-                    || ctx.engine.widens(&col.column.ty, ty) =>
-            {
-                read.push(col);
-                visible.push((name.clone(), ty.clone()));
-            }
-            Some(col) => {
-                ctx.emit(types::parameter_type(
-                    ctx.place(step.range),
-                    name,
-                    &col.column.ty,
-                    &step.name.value,
-                    ty,
-                ));
-            }
-            None => ctx.emit(contracts::missing_need(
-                ctx.place(step.range),
-                &step.name.value,
-                name,
-                ty,
-                &names(input),
-            )),
-        }
-    }
+    let mut bound = bind_parameters(ctx, entry, step, input, views);
+    bind_needs(ctx, entry, step, input, &mut bound);
     if ctx.error_count() > errors_before {
         return None;
     }
+    let BoundArguments {
+        bindings,
+        read,
+        visible,
+        tables,
+        assignable,
+    } = bound;
     let passed = StepArguments {
         input,
         views,
@@ -276,14 +200,13 @@ pub(crate) fn apply_signature(
     let mut written: Vec<TracedColumn> = entry.gives.iter().filter_map(given).collect();
     let cols = match entry.shape {
         StepShape::Set => {
-            let position = |col: &TracedColumn| {
-                flow.and_then(|flow| {
+            if let Some(flow) = flow {
+                written.sort_by_key(|col| {
                     flow.columns
                         .iter()
                         .position(|other| other.name == col.column.name)
-                })
-            };
-            written.sort_by_key(position);
+                });
+            }
             written.clone()
         }
         StepShape::Rows => {
@@ -298,17 +221,7 @@ pub(crate) fn apply_signature(
                     },
                 ));
             }
-            let mut cols = input.to_vec();
-            for col in &written {
-                match cols
-                    .iter_mut()
-                    .find(|old| old.column.name == col.column.name)
-                {
-                    Some(old) => *old = col.clone(),
-                    None => cols.push(col.clone()),
-                }
-            }
-            cols
+            with_written_columns(input, &written)
         }
     };
     let written = names(&written);
@@ -320,6 +233,143 @@ pub(crate) fn apply_signature(
         tables,
         written,
     })
+}
+
+/// The arguments of a step use, matched with the step's signature.
+#[derive(Default)]
+struct BoundArguments<'c> {
+    bindings: Bindings,
+    /// The columns that the step can read.
+    read: Vec<&'c TracedColumn>,
+    visible: VisibleColumns,
+    tables: Vec<(String, VisibleColumns)>,
+    /// The parameter, the passed column, and its type in the signature.
+    assignable: Vec<(String, String, DataType)>,
+}
+
+/// Binds an argument to each parameter, and reports those that do not fit.
+fn bind_parameters<'c>(
+    ctx: &CheckContext<'_>,
+    entry: &StepEntry,
+    step: &StepUse,
+    input: &'c [TracedColumn],
+    views: &'c [(String, Vec<TracedColumn>)],
+) -> BoundArguments<'c> {
+    let mut bound = BoundArguments::default();
+    let mut passed_columns: BTreeMap<String, Place> = BTreeMap::new();
+    for param in &entry.params {
+        let Some((text, place)) = argument(ctx, entry, step, param) else {
+            continue;
+        };
+        match &param.ty {
+            ParamType::Value(ty) => match literal::parse(&text, ty) {
+                Ok(text) => bound.bindings.push((
+                    param.name.clone(),
+                    Binding::Value {
+                        ty: ty.clone(),
+                        text: Some(text),
+                    },
+                )),
+                Err(why) => ctx.emit(types::bad_value(place, &text, ty, &why)),
+            },
+            ParamType::Column(ty) => match find(input, &text) {
+                Some(col) => {
+                    if !is_interchangeable(&col.column.ty, ty) {
+                        ctx.emit(types::parameter_type(
+                            place.clone(),
+                            &text,
+                            &col.column.ty,
+                            &param.name,
+                            ty,
+                        ));
+                    }
+                    match passed_columns.insert(text.clone(), place.clone()) {
+                        // The body, which is not checked here, may assign both parameters.
+                        Some(first) => ctx.emit(types::column_passed_twice(place, &text, first)),
+                        None => bound.assignable.push((
+                            format!("${}", param.name),
+                            text.clone(),
+                            ty.clone(),
+                        )),
+                    }
+                    bound.read.push(col);
+                    bound.visible.push((text.clone(), ty.clone()));
+                    bound
+                        .bindings
+                        .push((param.name.clone(), Binding::Column(text)));
+                }
+                None => ctx.emit(unknown_column(place, &text, "", &names(input))),
+            },
+            ParamType::Table(contract) => match views.iter().find(|(name, _)| *name == text) {
+                Some((name, cols)) => {
+                    let columns = table_columns(ctx, place, name, cols, contract, &mut bound.read);
+                    bound
+                        .tables
+                        .extend(columns.map(|columns| (name.clone(), columns)));
+                    bound
+                        .bindings
+                        .push((param.name.clone(), Binding::Table(text)));
+                }
+                None => {
+                    let known: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
+                    ctx.emit(unknown_view(place, &text, &known, false));
+                }
+            },
+        }
+    }
+    bound
+}
+
+/// Finds the input columns that the step needs, and reports those that are missing or mistyped.
+fn bind_needs<'c>(
+    ctx: &CheckContext<'_>,
+    entry: &StepEntry,
+    step: &StepUse,
+    input: &'c [TracedColumn],
+    bound: &mut BoundArguments<'c>,
+) {
+    for (name, ty) in &entry.needs {
+        match find(input, name) {
+            Some(col)
+                if is_interchangeable(&col.column.ty, ty)
+                    || ctx.engine.widens(&col.column.ty, ty) =>
+            {
+                bound.read.push(col);
+                bound.visible.push((name.clone(), ty.clone()));
+            }
+            Some(col) => {
+                ctx.emit(types::parameter_type(
+                    ctx.place(step.range),
+                    name,
+                    &col.column.ty,
+                    &step.name.value,
+                    ty,
+                ));
+            }
+            None => ctx.emit(contracts::missing_need(
+                ctx.place(step.range),
+                &step.name.value,
+                name,
+                ty,
+                &names(input),
+            )),
+        }
+    }
+}
+
+/// The input columns, with the written ones replaced or appended.
+fn with_written_columns(input: &[TracedColumn], written: &[TracedColumn]) -> Vec<TracedColumn> {
+    let mut cols = input.to_vec();
+    for col in written {
+        match cols
+            .iter_mut()
+            .find(|old| old.column.name == col.column.name)
+        {
+            Some(old) => *old = col.clone(),
+            None => cols.push(col.clone()),
+        }
+    }
+    cols
 }
 
 /// Reports arguments that do not match a parameter.

@@ -1,6 +1,6 @@
 //! Checks the data flow of a scenario: types its sources, and then lets `steps` type each step, in order.
 
-use super::api::{ReleaseFacts, RequirementKind, RunRequirement, ScenarioFacts};
+use super::api::{ContractEntry, ReleaseFacts, RequirementKind, RunRequirement, ScenarioFacts};
 use super::choices::RowChoices;
 use super::column::{TracedColumn, schema, sensitive_names};
 use super::ctx::CheckContext;
@@ -320,36 +320,11 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             self.stream = Some(name.clone());
         }
         check_source(self, &endpoint);
-        let contract = source.args.named("contract");
-        if contract.is_none()
-            && !source
-                .args
-                .items
-                .iter()
-                .any(|arg| is_misspelled(arg, "contract"))
-        {
-            ctx.emit(contracts::source_without_contract(place.clone(), &name));
-        }
-        let entry = contract
-            .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
-        let entry = entry.filter(|_| !source.damaged);
+        let entry = source_contract(ctx, source, &name, &place);
         let mut cols = entry
             .as_ref()
-            .map(|entry| sources::columns(entry, &name))
+            .map(|entry| source_columns(entry, &name, &place))
             .unwrap_or_default();
-        for col in &mut cols {
-            col.add_stage(&place, |column| {
-                (
-                    format!("read as `{name}.{column}`"),
-                    format!("{name}.{column}"),
-                )
-            });
-            let origin = ColumnRef {
-                view: name.clone(),
-                column: col.column.name.clone(),
-            };
-            col.origins.insert(origin, Dependence::IDENTITY);
-        }
         super::topics::check_source(ctx, &endpoint, &cols, &place);
         let by_nulls = endpoint
             .location
@@ -358,27 +333,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         if by_nulls {
             cols.iter_mut().for_each(TracedColumn::decide_presence);
         }
-        if let Some(location) = endpoint
-            .location
-            .as_ref()
-            .filter(|location| !source.damaged && !endpoint.previous && location.scheme().is_none())
-        {
-            // The files of an interval are known when it runs. Until then, those of any interval are enough.
-            let location = Location {
-                path: of_any_interval(location.database_file().unwrap_or(&location.path)),
-                ..location.clone()
-            };
-            let kind = match sources::requirement_kind(&location) {
-                RequirementKind::Glob if matches!(endpoint.since, Some(SinceArgument::Last)) => {
-                    RequirementKind::NewFiles
-                }
-                kind => kind,
-            };
-            self.require(kind, location.path, endpoint.place.clone());
-        }
-        if !endpoint.previous {
-            self.require_key(&endpoint);
-        }
+        self.require_input(source, &endpoint);
         let mut rows = RowChoices::of_source(&name);
         if let Some(entry) = &entry {
             self.facts
@@ -431,6 +386,31 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         self.endpoints.push(endpoint);
     }
 
+    /// Records the local files and the key that a source needs at run time.
+    fn require_input(&mut self, source: &SourceTag, endpoint: &ResolvedEndpoint) {
+        if let Some(location) = endpoint
+            .location
+            .as_ref()
+            .filter(|location| !source.damaged && !endpoint.previous && location.scheme().is_none())
+        {
+            // The files of an interval are known when it runs. Until then, those of any interval are enough.
+            let location = Location {
+                path: of_any_interval(location.database_file().unwrap_or(&location.path)),
+                ..location.clone()
+            };
+            let kind = match sources::requirement_kind(&location) {
+                RequirementKind::Glob if matches!(endpoint.since, Some(SinceArgument::Last)) => {
+                    RequirementKind::NewFiles
+                }
+                kind => kind,
+            };
+            self.require(kind, location.path, endpoint.place.clone());
+        }
+        if !endpoint.previous {
+            self.require_key(&endpoint);
+        }
+    }
+
     /// Notes that a step or a sink can quarantine some of these rows.
     pub(crate) fn quarantine(&mut self, rows: &RowChoices) {
         self.quarantined.merge(rows);
@@ -446,4 +426,45 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         };
         self.facts.releases.extend(releases.iter().map(facts));
     }
+}
+
+/// Looks up the contract of a source, and reports it if there is none.
+fn source_contract(
+    ctx: &CheckContext<'_>,
+    source: &SourceTag,
+    name: &str,
+    place: &Place,
+) -> Option<ContractEntry> {
+    let contract = source.args.named("contract");
+    if contract.is_none()
+        && !source
+            .args
+            .items
+            .iter()
+            .any(|arg| is_misspelled(arg, "contract"))
+    {
+        ctx.emit(contracts::source_without_contract(place.clone(), &name));
+    }
+    let entry = contract
+        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
+    entry.filter(|_| !source.damaged)
+}
+
+/// The columns of the source `name`, each as the start of its own lineage.
+fn source_columns(entry: &ContractEntry, name: &str, place: &Place) -> Vec<TracedColumn> {
+    let mut cols = sources::columns(entry, name);
+    for col in &mut cols {
+        col.add_stage(&place, |column| {
+            (
+                format!("read as `{name}.{column}`"),
+                format!("{name}.{column}"),
+            )
+        });
+        let origin = ColumnRef {
+            view: name.to_owned(),
+            column: col.column.name.clone(),
+        };
+        col.origins.insert(origin, Dependence::IDENTITY);
+    }
+    cols
 }

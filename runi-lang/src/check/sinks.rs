@@ -1,5 +1,6 @@
 //! Sinks: switches, contracts and masks; and the checks of `Then` lines, which run before every sink.
 
+use super::api::ContractEntry;
 use super::choices::{
     RowChoices, ShownChoices, add_alerts, choices_of_switches, has_rules, quarantined_rows,
 };
@@ -10,7 +11,7 @@ use super::computed::MaskedSinkColumn;
 use super::conformance::check_sink_columns;
 use super::interval;
 use super::labels::PrivacyLabels;
-use super::leaks::{ShownPresence, check_leaks};
+use super::leaks::{ShownCells, ShownPresence, check_leaks};
 use super::location::{EndpointKind, ResolvedEndpoint, SinkMode, resolve_endpoint};
 use super::masked_again;
 use super::policy::check_policy;
@@ -26,12 +27,14 @@ use super::sources::{add_referenced_rows, check_references};
 use super::write_mode::{self, add_end, write_mode};
 use crate::ast::{SinkRoute, SinkTag};
 use runi_model::contract::Classification;
+use runi_model::diagnostic::Place;
 use runi_model::diagnostics::names::bad_argument;
 use runi_model::diagnostics::sinks::{
     otherwise_without_switch, same_target, switch_without_otherwise,
 };
 use runi_model::ir::{
-    CheckNode, Condition, Format, MessageFormat, Route, SinkLineage, SinkNode, Topic, WriteMode,
+    CheckNode, Condition, Format, MessageFormat, NodeId, Route, SinkLineage, SinkNode, Topic,
+    WriteMode,
 };
 use runi_model::sql::{MaskSet, TypedExpr};
 use std::collections::{BTreeMap, BTreeSet};
@@ -359,66 +362,28 @@ fn check_sink(
 ) {
     let ctx = checker.ctx;
     let place = ctx.place(sink.range);
-    let endpoint = resolve_endpoint(
-        ctx,
-        EndpointKind::Sink,
-        &checker.facts.slug,
-        &name,
-        &sink.args,
-        sink.range,
-    );
+    let slug = &checker.facts.slug;
+    let endpoint = resolve_endpoint(ctx, EndpointKind::Sink, slug, &name, &sink.args, sink.range);
     check_target(checker, &endpoint, sink, checked);
     checker.require_key(&endpoint);
     let is_quarantine = sink.route == SinkRoute::Invalid;
     interval::check_kept_rows(checker, &endpoint, &place);
     if !is_quarantine {
-        since::check_sink(
-            checker,
-            &endpoint,
-            cols.as_deref().unwrap_or_default(),
-            &place,
-        );
+        let cols = cols.as_deref().unwrap_or_default();
+        since::check_sink(checker, &endpoint, cols, &place);
     }
-    let contract = sink.args.named("contract");
-    if let Some(contract) = contract.filter(|_| is_quarantine) {
-        let message = "the quarantine has a fixed schema, so its sink takes no contract";
-        ctx.emit(bad_argument(
-            ctx.place(contract.range),
-            message,
-            "remove `contract=` from the sink with `on=invalid`",
-        ));
-    }
-    let entry = contract
-        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
-    if let Some(entry) = &entry {
-        checker
-            .facts
-            .contracts
-            .push(entry.binding.contract.name.clone());
-    }
+    let entry = sink_contract(checker, sink);
     let (mut columns, mut mode, mut partition) = (Vec::new(), WriteMode::OVERWRITE, Vec::new());
     let mut checked_sink = CheckedSink::new(name.clone(), endpoint.clone());
     checked_sink.rows.is_quarantine = is_quarantine;
-    let has_unknown_contract = contract.is_some() && entry.is_none();
+    let has_unknown_contract = sink.args.named("contract").is_some() && entry.is_none();
     let mut node = input
         .and_then(|at| checker.views.get(at))
         .map(|view| view.node);
     if let Some(mut cols) = cols.filter(|_| !is_quarantine && !has_unknown_contract) {
         if let (Some(entry), Some(input), SinkMode::History) = (&entry, node, endpoint.mode) {
             let versions = add_end(checker, sink, &name, entry, input, &mut cols);
-            // The checks of `Then` lines belong to the node that a sink reads.
-            let same: Vec<CheckNode> = checked
-                .checks
-                .iter()
-                .filter(|check| check.input == input && versions != input)
-                .cloned()
-                .collect();
-            checked
-                .checks
-                .extend(same.into_iter().map(|check| CheckNode {
-                    input: versions,
-                    ..check
-                }));
+            copy_checks(&mut checked.checks, input, versions);
             node = Some(versions);
         }
         if let Some(entry) = &entry {
@@ -437,79 +402,16 @@ fn check_sink(
         interval::check_replaced(checker, &endpoint, mode.key(), &cols, &place);
         partition =
             write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
-        let format = endpoint.location.as_ref().map(|location| &location.format);
-        let lacks_floats =
-            matches!(format, Some(Format::Database { system, .. }) if !system.has_all_floats());
-        if lacks_floats
-            || matches!(
-                format,
-                Some(
-                    Format::Json { .. }
-                        | Format::Kafka(Topic {
-                            format: MessageFormat::Json,
-                            ..
-                        })
-                )
-            )
-        {
-            let rule = if lacks_floats {
-                "the rule of the database that floats are finite"
-            } else {
-                "the rule of JSON that floats are finite"
-            };
-            // Rows with NaN or infinity are quarantined.
-            let mask = |col: &TracedColumn| {
-                entry
-                    .as_ref()?
-                    .binding
-                    .contract
-                    .field(&col.column.name)?
-                    .sensitivity
-                    .mask
-                    .as_ref()
-            };
-            let is_float = |col: &&TracedColumn| {
-                let is_written = entry
-                    .as_ref()
-                    .is_none_or(|entry| entry.binding.contract.field(&col.column.name).is_some());
-                let is_shown = is_written && mask(col).is_none_or(|mask| !mask.hides_infinity());
-                has_floats(&col.column.ty) && !col.is_unchanged() && is_shown
-            };
-            cols.iter()
-                .filter(is_float)
-                .for_each(|col| rows.add(place.clone(), rule, col.value.clone()));
-        }
+        add_finite_rule(&endpoint, entry.as_ref(), &cols, &place, &mut rows);
         let contract = entry.as_ref().map(|entry| &entry.binding.contract);
-        checked.choices.add(
-            &rows,
-            &cells.unmasked,
-            contract.and_then(|contract| contract.classification),
-            target,
-        );
+        let classification = contract.and_then(|contract| contract.classification);
+        checked
+            .choices
+            .add(&rows, &cells.unmasked, classification, target);
         if contract.is_some_and(has_rules) || !checker.scenario.checks.is_empty() {
-            let is_source_of = |at: usize| {
-                let source = checker.scenario.sources.get(at);
-                source.is_some_and(|source| {
-                    source.args.text("contract") == sink.args.text("contract")
-                }) && checker.scenario.checks.is_empty()
-            };
-            // A source has checked the same rules before.
-            if input.is_some_and(is_source_of) {
-                checker.quarantined.merge(&rows)
-            } else {
-                checker.quarantine(&rows)
-            }
+            add_quarantined_rows(checker, sink, input, &rows);
         }
-        checked_sink.rows = SinkRows {
-            held: cells.held,
-            classification: contract.and_then(|contract| contract.classification),
-            ..SinkRows::new(&rows, rows.sources.clone())
-        };
-        checked_sink.choices = rows.clone();
-        (checked_sink.masked, checked_sink.forms) = forms(&cols, entry.as_ref());
-        let decided = cols.iter().filter(|col| !col.presence().is_empty());
-        checked_sink.decided = decided.map(|col| col.column.name.clone()).collect();
-        (checked_sink.shown, checked_sink.presences) = (cells.columns, cells.presences);
+        record_exposure(&mut checked_sink, &cols, entry.as_ref(), cells, &rows);
         columns = written_columns(&cols, entry.as_ref());
         check_format(checker, &columns, &endpoint, &place);
         super::topics::check_sink(ctx, &endpoint, &cols, &columns, &place);
@@ -525,12 +427,7 @@ fn check_sink(
         Some(SinkNode {
             name: name.clone(),
             input,
-            route: match &sink.route {
-                SinkRoute::All => Route::All,
-                SinkRoute::When(sql) => Route::When(sql.text.clone()),
-                SinkRoute::Otherwise => Route::Otherwise,
-                SinkRoute::Invalid => Route::Invalid,
-            },
+            route: lower_route(&sink.route),
             location: endpoint.location.clone()?,
             mode: mode.clone(),
             partition,
@@ -543,6 +440,141 @@ fn check_sink(
         })
     });
     checked.sinks.push(checked_sink);
+}
+
+/// Looks up the contract of a sink, and records that the scenario uses it.
+fn sink_contract(checker: &mut ScenarioChecker<'_, '_>, sink: &SinkTag) -> Option<ContractEntry> {
+    let ctx = checker.ctx;
+    let contract = sink.args.named("contract");
+    if let Some(contract) = contract.filter(|_| sink.route == SinkRoute::Invalid) {
+        let message = "the quarantine has a fixed schema, so its sink takes no contract";
+        ctx.emit(bad_argument(
+            ctx.place(contract.range),
+            message,
+            "remove `contract=` from the sink with `on=invalid`",
+        ));
+    }
+    let entry = contract
+        .and_then(|contract| ctx.contract(contract.value.as_str(), ctx.place(contract.range)));
+    if let Some(entry) = &entry {
+        checker
+            .facts
+            .contracts
+            .push(entry.binding.contract.name.clone());
+    }
+    entry
+}
+
+/// Repeats the checks of `input` on `versions`: `Then` checks belong to the node that a sink reads.
+fn copy_checks(checks: &mut Vec<CheckNode>, input: NodeId, versions: NodeId) {
+    let same: Vec<CheckNode> = checks
+        .iter()
+        .filter(|check| check.input == input && versions != input)
+        .cloned()
+        .collect();
+    checks.extend(same.into_iter().map(|check| CheckNode {
+        input: versions,
+        ..check
+    }));
+}
+
+/// Records that float columns select the rows of a sink that cannot store NaN or infinity.
+fn add_finite_rule(
+    endpoint: &ResolvedEndpoint,
+    entry: Option<&ContractEntry>,
+    cols: &[TracedColumn],
+    place: &Place,
+    rows: &mut RowChoices,
+) {
+    let format = endpoint.location.as_ref().map(|location| &location.format);
+    let lacks_floats =
+        matches!(format, Some(Format::Database { system, .. }) if !system.has_all_floats());
+    if lacks_floats
+        || matches!(
+            format,
+            Some(
+                Format::Json { .. }
+                    | Format::Kafka(Topic {
+                        format: MessageFormat::Json,
+                        ..
+                    })
+            )
+        )
+    {
+        let rule = if lacks_floats {
+            "the rule of the database that floats are finite"
+        } else {
+            "the rule of JSON that floats are finite"
+        };
+        // Rows with NaN or infinity are quarantined.
+        let mask = |col: &TracedColumn| {
+            entry?
+                .binding
+                .contract
+                .field(&col.column.name)?
+                .sensitivity
+                .mask
+                .as_ref()
+        };
+        let is_float = |col: &&TracedColumn| {
+            let is_written =
+                entry.is_none_or(|entry| entry.binding.contract.field(&col.column.name).is_some());
+            let is_shown = is_written && mask(col).is_none_or(|mask| !mask.hides_infinity());
+            has_floats(&col.column.ty) && !col.is_unchanged() && is_shown
+        };
+        cols.iter()
+            .filter(is_float)
+            .for_each(|col| rows.add(place.clone(), rule, col.value.clone()));
+    }
+}
+
+/// Records that the rules of a sink can quarantine its rows.
+fn add_quarantined_rows(
+    checker: &mut ScenarioChecker<'_, '_>,
+    sink: &SinkTag,
+    input: Option<usize>,
+    rows: &RowChoices,
+) {
+    let is_source_of = |at: usize| {
+        let source = checker.scenario.sources.get(at);
+        source.is_some_and(|source| source.args.text("contract") == sink.args.text("contract"))
+            && checker.scenario.checks.is_empty()
+    };
+    // A source has checked the same rules before.
+    if input.is_some_and(is_source_of) {
+        checker.quarantined.merge(&rows)
+    } else {
+        checker.quarantine(&rows)
+    }
+}
+
+/// Records what a sink reveals about sensitive fields, for the checks across scenarios.
+fn record_exposure(
+    sink: &mut CheckedSink,
+    cols: &[TracedColumn],
+    entry: Option<&ContractEntry>,
+    cells: ShownCells,
+    rows: &RowChoices,
+) {
+    sink.rows = SinkRows {
+        held: cells.held,
+        classification: entry.and_then(|entry| entry.binding.contract.classification),
+        ..SinkRows::new(&rows, rows.sources.clone())
+    };
+    sink.choices = rows.clone();
+    (sink.masked, sink.forms) = forms(&cols, entry);
+    let decided = cols.iter().filter(|col| !col.presence().is_empty());
+    sink.decided = decided.map(|col| col.column.name.clone()).collect();
+    (sink.shown, sink.presences) = (cells.columns, cells.presences);
+}
+
+fn lower_route(route: &SinkRoute) -> Route {
+    match route {
+        SinkRoute::All => Route::All,
+        SinkRoute::When(sql) => Route::When(sql.text.clone()),
+        SinkRoute::Otherwise => Route::Otherwise,
+        SinkRoute::Invalid => Route::Invalid,
+    }
 }
 
 /// Reports a path that another sink writes, or that the scenario reads.

@@ -2,12 +2,12 @@
 
 use super::column::find;
 use super::followers::{self, follows_table};
-use super::location::SinkMode;
+use super::location::{ResolvedEndpoint, SinkMode};
 use super::scenario::ScenarioChecker;
 use super::since::SinceArgument;
 use super::sinks::CheckedSink;
 use super::stream::{StreamFacts, only_joined};
-use crate::ast::SinkTag;
+use crate::ast::{SinkTag, SourceTag};
 use runi_model::contract::{Contract, Duplicates};
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::streams::{not_in_stream, sink_of_stream, unbounded_step};
@@ -98,27 +98,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             .enumerate()
         {
             let name = source.view();
-            let is_table = endpoint
-                .location
-                .as_ref()
-                .is_some_and(|location| location.format.is_table());
-            if endpoint.is_stream && is_table && !follows_table(checker) {
-                self.refuse(
-                    source.range,
-                    "only a table of PostgreSQL can be a stream",
-                    "write `since=` instead of `stream=true`",
-                );
-            } else if endpoint.previous
-                || matches!(endpoint.since, Some(SinceArgument::Column(_)))
-                || endpoint.since.is_some() && !endpoint.is_stream
-            {
-                let help = "remove `since=` or `type=previous`; for new files, write `stream=true`";
-                self.refuse(
-                    source.range,
-                    "a source of a stream is a stream itself, or each batch reads all of it",
-                    help,
-                );
-            }
+            self.check_source_kind(source, endpoint);
             let Some((flow, contract)) = streaming.flow(at).zip(self.contract_of(&name)) else {
                 continue;
             };
@@ -191,6 +171,31 @@ impl StreamSinkChecker<'_, '_, '_> {
                 };
                 self.open_key(&contract.contract, key, source.range, help);
             }
+        }
+    }
+
+    /// Rejects the kinds of sources that a stream cannot read.
+    fn check_source_kind(&self, source: &SourceTag, endpoint: &ResolvedEndpoint) {
+        let is_table = endpoint
+            .location
+            .as_ref()
+            .is_some_and(|location| location.format.is_table());
+        if endpoint.is_stream && is_table && !follows_table(self.checker) {
+            self.refuse(
+                source.range,
+                "only a table of PostgreSQL can be a stream",
+                "write `since=` instead of `stream=true`",
+            );
+        } else if endpoint.previous
+            || matches!(endpoint.since, Some(SinceArgument::Column(_)))
+            || endpoint.since.is_some() && !endpoint.is_stream
+        {
+            let help = "remove `since=` or `type=previous`; for new files, write `stream=true`";
+            self.refuse(
+                source.range,
+                "a source of a stream is a stream itself, or each batch reads all of it",
+                help,
+            );
         }
     }
 

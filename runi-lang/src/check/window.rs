@@ -139,33 +139,7 @@ fn add_columns(
         }
         Some(_) => {}
     }
-    for by in &window.by {
-        match find(cols, &by.value) {
-            None => ctx.emit(unknown_column(
-                ctx.place(by.range),
-                &by.value,
-                "",
-                &names(cols),
-            )),
-            Some(col)
-                if matches!(
-                    col.column.ty,
-                    DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json
-                ) =>
-            {
-                let message = format!(
-                    "`by=` cannot use `{}`, which is `{}`",
-                    by.value, col.column.ty
-                );
-                ctx.emit(types::bad_window(
-                    ctx.place(by.range),
-                    message,
-                    "name columns that are not lists, structs, maps or `json`",
-                ));
-            }
-            Some(_) => {}
-        }
-    }
+    check_session_keys(ctx, window, cols);
     check_durations(ctx, window);
     let ty = column_type(window, event.as_ref());
     let input = cols.clone();
@@ -203,6 +177,37 @@ fn add_columns(
         &names(&input),
         &ty,
     )
+}
+
+/// Reports `by=` columns that are unknown or nested.
+fn check_session_keys(ctx: &CheckContext<'_>, window: &WindowTag, cols: &[TracedColumn]) {
+    for by in &window.by {
+        match find(cols, &by.value) {
+            None => ctx.emit(unknown_column(
+                ctx.place(by.range),
+                &by.value,
+                "",
+                &names(cols),
+            )),
+            Some(col)
+                if matches!(
+                    col.column.ty,
+                    DataType::List(_) | DataType::Struct(_) | DataType::Map(..) | DataType::Json
+                ) =>
+            {
+                let message = format!(
+                    "`by=` cannot use `{}`, which is `{}`",
+                    by.value, col.column.ty
+                );
+                ctx.emit(types::bad_window(
+                    ctx.place(by.range),
+                    message,
+                    "name columns that are not lists, structs, maps or `json`",
+                ));
+            }
+            Some(_) => {}
+        }
+    }
 }
 
 /// Reports invalid durations.

@@ -108,29 +108,39 @@ pub(crate) fn write_mode(
         SinkMode::History => {
             let by = key(checker, "history", contract, &mode)
                 .and_then(|key| versioned_key(checker, key, contract?, &mode));
-            // A version without a change is left out, so the number of versions shows how often a value has changed. Masked values show
-            // this themselves.
-            let mask =
-                |col: &&TracedColumn| contract?.field(&col.column.name)?.sensitivity.mask.as_ref();
-            for col in cols.iter().filter(|col| mask(col).is_none()) {
-                rows.add(mode.clone(), "`mode=history`", col.value.clone());
-            }
-            if let Some(col) = cols.iter().find(|col| mask(col) == Some(&Mask::Encrypt)) {
-                let message = format!(
-                    "`mode=history` cannot tell whether `{}` has changed, because each encryption differs",
-                    col.column.name
-                );
-                ctx.emit(connector_argument(
-                    mode.clone(),
-                    message,
-                    "use `@mask(hash)`, or write the encrypted values to another sink",
-                ));
-            }
+            check_history_masks(checker, contract, cols, &mode, rows);
             WriteMode::History {
                 by: by.unwrap_or_default(),
                 delete,
             }
         }
+    }
+}
+
+/// Records what the versions of a history table reveal, and rejects masks that hide changes.
+fn check_history_masks(
+    checker: &ScenarioChecker<'_, '_>,
+    contract: Option<&Contract>,
+    cols: &[TracedColumn],
+    mode: &Place,
+    rows: &mut RowChoices,
+) {
+    // A version without a change is left out, so the number of versions shows how often a value has changed. Masked values show
+    // this themselves.
+    let mask = |col: &&TracedColumn| contract?.field(&col.column.name)?.sensitivity.mask.as_ref();
+    for col in cols.iter().filter(|col| mask(col).is_none()) {
+        rows.add(mode.clone(), "`mode=history`", col.value.clone());
+    }
+    if let Some(col) = cols.iter().find(|col| mask(col) == Some(&Mask::Encrypt)) {
+        let message = format!(
+            "`mode=history` cannot tell whether `{}` has changed, because each encryption differs",
+            col.column.name
+        );
+        checker.ctx.emit(connector_argument(
+            mode.clone(),
+            message,
+            "use `@mask(hash)`, or write the encrypted values to another sink",
+        ));
     }
 }
 

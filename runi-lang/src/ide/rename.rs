@@ -1,6 +1,7 @@
 //! Renames a contract, a field, a reusable step, or a source or step of a scenario. The compiler checks the result before the editor gets it.
 
 use super::WorkspaceAnalysis;
+use super::buffers::BufferTexts;
 use super::document::{EditorDocument, words};
 use super::names::{OccurrenceRole, Symbol};
 use super::rename_field::FieldRename;
@@ -93,57 +94,7 @@ impl WorkspaceAnalysis {
             }
             _ => None,
         };
-        let (paths, names): (_, Vec<&str>) = match (&field, &symbol) {
-            (Some(field), _) => (field.paths.clone(), field.contracts().collect()),
-            (None, Symbol::Contract(name) | Symbol::Step(StepKey { name, .. })) => {
-                (self.files_with(&symbol, path), vec![name.as_str()])
-            }
-            (None, _) => (self.files_with(&symbol, path), Vec::new()),
-        };
-        let (mut edits, mut texts) = (Vec::new(), self.texts.clone());
-        for path in paths {
-            let Some(document) = self.document(&path) else {
-                continue;
-            };
-            let mut own = field.as_ref().map_or_else(
-                || Ok(document.renames(&symbol, new)),
-                |field| field.edits(&document),
-            )?;
-            // After any error, the columns of the next steps may be unknown.
-            let problems = if field.is_some() {
-                self.current.workspace.problems_of(&path)
-            } else {
-                document.model.diagnostics.to_vec()
-            };
-            if let Some(error) = problems.iter().find(|found| found.is_error())
-                && (!own.is_empty() || names.iter().any(|name| document.text.contains(name)))
-            {
-                return Err(format!(
-                    "correct {} in {path} first, because it may hide a use: {}",
-                    error.code, error.message
-                ));
-            }
-            if own.is_empty() {
-                continue;
-            }
-            if let Some(name) = document.shadowed(&symbol, new, &own) {
-                return Err(format!(
-                    "a `with` in {path} defines its own `{name}`; give that query another name first"
-                ));
-            }
-            own.sort_by_key(|(range, _)| (range.start(), range.end()));
-            own.dedup();
-            let mut text = document.text.to_string();
-            own.iter()
-                .rev()
-                .for_each(|(range, new)| text.replace_range(Range::<usize>::from(*range), new));
-            texts.insert(path.clone(), text.into());
-            edits.extend(own.into_iter().map(|(range, text)| Edit {
-                path: path.clone(),
-                range,
-                text,
-            }));
-        }
+        let (edits, texts) = self.collect_edits(path, &symbol, field.as_ref(), new)?;
         let columns = |analysis: &Self, expected| {
             field
                 .as_ref()
@@ -179,6 +130,68 @@ impl WorkspaceAnalysis {
                 note: field.and_then(|field| field.note()),
             }),
         }
+    }
+
+    /// The edits that rename `symbol` in all files, and the editor's texts with these edits applied.
+    fn collect_edits(
+        &self,
+        path: &str,
+        symbol: &Symbol,
+        field: Option<&FieldRename<'_>>,
+        new: &str,
+    ) -> Result<(Vec<Edit>, BufferTexts), String> {
+        let (paths, names): (_, Vec<&str>) = match (field, symbol) {
+            (Some(field), _) => (field.paths.clone(), field.contracts().collect()),
+            (None, Symbol::Contract(name) | Symbol::Step(StepKey { name, .. })) => {
+                (self.files_with(symbol, path), vec![name.as_str()])
+            }
+            (None, _) => (self.files_with(symbol, path), Vec::new()),
+        };
+        let (mut edits, mut texts) = (Vec::new(), self.texts.clone());
+        for path in paths {
+            let Some(document) = self.document(&path) else {
+                continue;
+            };
+            let mut own = field.map_or_else(
+                || Ok(document.renames(symbol, new)),
+                |field| field.edits(&document),
+            )?;
+            // After any error, the columns of the next steps may be unknown.
+            let problems = if field.is_some() {
+                self.current.workspace.problems_of(&path)
+            } else {
+                document.model.diagnostics.to_vec()
+            };
+            if let Some(error) = problems.iter().find(|found| found.is_error())
+                && (!own.is_empty() || names.iter().any(|name| document.text.contains(name)))
+            {
+                return Err(format!(
+                    "correct {} in {path} first, because it may hide a use: {}",
+                    error.code, error.message
+                ));
+            }
+            if own.is_empty() {
+                continue;
+            }
+            if let Some(name) = document.shadowed(symbol, new, &own) {
+                return Err(format!(
+                    "a `with` in {path} defines its own `{name}`; give that query another name first"
+                ));
+            }
+            own.sort_by_key(|(range, _)| (range.start(), range.end()));
+            own.dedup();
+            let mut text = document.text.to_string();
+            own.iter()
+                .rev()
+                .for_each(|(range, new)| text.replace_range(Range::<usize>::from(*range), new));
+            texts.insert(path.clone(), text.into());
+            edits.extend(own.into_iter().map(|(range, text)| Edit {
+                path: path.clone(),
+                range,
+                text,
+            }));
+        }
+        Ok((edits, texts))
     }
 }
 

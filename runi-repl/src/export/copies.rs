@@ -2,7 +2,7 @@
 
 use crate::catalog::{Catalog, CatalogTable, ancestors, source_contract, view};
 use crate::error::Error;
-use runi_lang::ast::{ArgValue, FeatureFile, ScenarioDef, StepUse, TagArg};
+use runi_lang::ast::{ArgValue, FeatureFile, ScenarioDef, SinkTag, StepUse, TagArg};
 use runi_lang::syntax::write;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::Contract;
@@ -165,15 +165,7 @@ impl ScenarioParts {
             .iter()
             .find(|scenario| slug(&scenario.name.value) == pipeline.slug)
             .ok_or_else(changed)?;
-        if let Some(herd) = &scenario.herd {
-            add_once(&mut self.above, format!("@herd({})", herd.value));
-        }
-        if let Some(interval) = &scenario.interval {
-            add_once(
-                &mut self.tags,
-                format!("@interval({})", interval.value.as_str()),
-            );
-        }
+        self.inherit_tags(scenario);
         if let Some(at) = entry.sink {
             let (sink, sink_name) = scenario
                 .sinks
@@ -185,22 +177,7 @@ impl ScenarioParts {
                 name: format!("{prefix}{}", runi_interop::contract_name(name)),
                 ..read.contract.clone()
             };
-            let arguments: Vec<String> = sink
-                .args
-                .items
-                .iter()
-                .filter(|arg| is_one_of(arg, SHARED))
-                .map(argument)
-                .collect();
-            self.sources.push((
-                name.to_owned(),
-                format!(
-                    "  @source({}, contract={}) as {name}\n",
-                    arguments.join(", "),
-                    contract.name
-                ),
-            ));
-            self.contracts.push(contract);
+            self.add_sink_reader(name, sink, contract);
             self.bindings.extend(
                 [format!("{}.{sink_name}", pipeline.slug), sink_name]
                     .map(|key| ("sinks", key, name.to_owned())),
@@ -257,6 +234,38 @@ impl ScenarioParts {
             )?;
         }
         Ok(())
+    }
+
+    /// Adds a source that reads the output of `sink`.
+    fn add_sink_reader(&mut self, name: &str, sink: &SinkTag, contract: Contract) {
+        let arguments: Vec<String> = sink
+            .args
+            .items
+            .iter()
+            .filter(|arg| is_one_of(arg, SHARED))
+            .map(argument)
+            .collect();
+        self.sources.push((
+            name.to_owned(),
+            format!(
+                "  @source({}, contract={}) as {name}\n",
+                arguments.join(", "),
+                contract.name
+            ),
+        ));
+        self.contracts.push(contract);
+    }
+
+    fn inherit_tags(&mut self, scenario: &ScenarioDef) {
+        if let Some(herd) = &scenario.herd {
+            add_once(&mut self.above, format!("@herd({})", herd.value));
+        }
+        if let Some(interval) = &scenario.interval {
+            add_once(
+                &mut self.tags,
+                format!("@interval({})", interval.value.as_str()),
+            );
+        }
     }
 
     fn add_view(&mut self, is_source: bool, name: &str, text: String) -> Result<(), Error> {

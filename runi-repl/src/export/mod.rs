@@ -5,7 +5,7 @@
 mod copies;
 mod overlay;
 
-use crate::chain::{ChainPlan, ChainStep, engine, pruned};
+use crate::chain::{ChainPlan, ChainStep, StepChain, engine, pruned};
 use crate::error::Error;
 use crate::rows::{self, RowRequest, StopCondition};
 use crate::select::{SelectBuilder, SelectOrder};
@@ -15,6 +15,7 @@ use overlay::ExportOverlay;
 use runi_engine::error::{Blame, EngineError};
 use runi_engine::run::RunOptions;
 use runi_lang::syntax::{FileKind, fmt, write};
+use runi_lang::workspace::manifest::Manifest;
 use runi_lang::workspace::{Environment, FileTree, MemoryTree, WorkingCopy, Workspace};
 use runi_model::contract::{Contract, Field, Mask};
 use runi_model::ir::{Node, Pipeline};
@@ -95,26 +96,14 @@ impl Session {
         stop: StopCondition<'_>,
     ) -> Result<ReplReply, Error> {
         let (names, catalog) = (ExportNames::new(name)?, &self.chain.catalog);
-        let (mut chain, select) = (self.chain.clone(), &self.current()?.0);
-        // The sink reads the last step.
-        let plan =
-            match chain.steps.iter().any(|step| step.name == select.from) && !select.is_changed {
-                true => chain.plan(select)?,
-                false => chain.push(
-                    &SelectBuilder {
-                        is_changed: true,
-                        ..select.clone()
-                    },
-                    Some(&names.contract),
-                )?,
-            };
+        let select = &self.current()?.0;
+        let (chain, plan) = self.chain_ending_in(select, &names)?;
         if catalog.has_borrowed_labels {
             let help = "start `runi repl` without a file, and use the tables of the workspace";
             return Err(Error::new("the workspace labels columns of this file, and a guessed contract would lose the labels").help(help));
         }
         let root = host.root()?;
-        let exists = |path: &str| root.join(path).symlink_metadata().is_ok();
-        let is_new = !exists(MANIFEST);
+        let is_new = !exists(&root, MANIFEST);
         let inferred: Option<ExportFiles> = host
             .inferred(&root)?
             .map(|files| files.into_iter().collect());
@@ -141,49 +130,13 @@ impl Session {
                 .manifest()
                 .clone()
         };
-        let contracts = directory(&manifest.contracts, ".contract")?;
-        let feature_path = format!(
-            "{}{}.dsl",
-            directory(&manifest.features, ".dsl")?,
-            names.file
-        );
-        let mut files = ExportFiles::from([(feature_path, feature(&names, &copies, &steps))]);
-        let mut shared = ExportFiles::new();
-        for (path, text) in inferred.iter().flatten() {
-            let is_used = |view: &&str| copies.sources.iter().any(|(name, _)| name == view);
-            if let Some(view) = path
-                .strip_prefix("contracts/")
-                .and_then(|name| name.strip_suffix(".contract"))
-                .filter(is_used)
-            {
-                shared.insert(format!("{contracts}{view}.contract"), text.clone());
-            } else if is_new && path == MANIFEST {
-                shared.insert(path.clone(), without_sources(text) + &settings);
-            } else if is_new && path == ".gitignore" && !exists(path) {
-                shared.insert(path.clone(), text.clone());
-            }
-        }
-        let contract_path = format!("{contracts}{}.contract", names.file);
-        if shared.contains_key(&contract_path) {
-            return Err(
-                Error::new(format!("a source has the name `{}`", names.file))
-                    .at(name)
-                    .help("choose another name"),
-            );
-        }
-        // An earlier export may have written the contract of a source, and people may have improved it since.
-        files.extend(shared.into_iter().filter(|(path, _)| !exists(path)));
-        if let Some(path) = files
-            .keys()
-            .chain([&contract_path])
-            .find(|path| exists(path))
-        {
-            return Err(
-                Error::new(format!("`{path}` exists, so nothing was written"))
-                    .at(name)
-                    .help("choose another name"),
-            );
-        }
+        let target = ExportTarget {
+            root: &root,
+            is_new,
+            inferred: inferred.as_ref(),
+            settings,
+        };
+        let (mut files, contract_path) = target.files(name, &names, &manifest, &copies, &steps)?;
         let mut compile = |texts: Mask| {
             files.insert(
                 contract_path.clone(),
@@ -207,85 +160,48 @@ impl Session {
         let verified = compile(Mask::Redact)
             .or_else(|_| compile(Mask::Null))
             .and_then(|(workspace, pipeline)| {
-                // A refused export must not leave the state of a run in a directory that is not a workspace.
-                let had_state = exists(".runi");
-                let count = self.compare(&plan, pipeline, &host.options(&workspace, &root), stop);
-                if !had_state {
-                    [".runi/tmp", ".runi"]
-                        .iter()
-                        .for_each(|path| drop(std::fs::remove_dir(root.join(path))));
-                }
-                count
+                without_new_state(&root, || {
+                    self.compare(&plan, pipeline, &host.options(&workspace, &root), stop)
+                })
             });
-        let (count, record) = verified.map_err(|error| {
-            let all = inferred
-                .as_ref()
-                .and_then(|files| files.get(MANIFEST))
-                .map(|text| without_sources(text));
-            let needed = format!(
-                "{}{settings}",
-                all.as_deref()
-                    .and_then(|text| text.get(text.find("\n[env.")?..))
-                    .unwrap_or_default()
-            );
-            let error = Error {
-                message: format!("nothing was written: {}", error.message),
-                culprit: None,
-                ..error
-            };
-            match is_new || needed.is_empty() || error.blame == Blame::Interrupted {
-                true => error,
-                false => error.help(format!(
-                    "if `{MANIFEST}` lacks these lines, add them and export again:\n{needed}"
-                )),
-            }
-        })?;
+        let (count, record) = verified.map_err(|error| target.explain(error))?;
         write_new(&root, &files)?;
-        let (written, rows) = (
-            plural(files.len() as u64, "file"),
-            plural(count as u64, "row"),
-        );
+        let written = plural(files.len() as u64, "file");
+        let rows = plural(count as u64, "row");
         let mut notes = vec![Note::Info(format!(
             "exported {written} in `{}`; the scenario gives the same {rows}",
             root.display()
         ))];
         // The lines may have stopped before they came to these rows.
         notes.extend(invalid(&record));
-        let ignores_output = |text: String| {
-            text.lines()
-                .any(|line| line.trim().trim_matches('/') == "out")
-        };
-        if is_new && !std::fs::read_to_string(root.join(".gitignore")).is_ok_and(ignores_output) {
-            notes.push(Note::Help(
-                "add `out/` to `.gitignore`, so that the rows are not committed".to_owned(),
-            ));
-        }
-        if !plan.node.sensitive.is_empty() {
-            let masked = quoted(&plan.node.sensitive);
-            notes.push(Note::Info(format!(
-                "the sink masks {masked}; `{contract_path}` can choose other masks"
-            )));
-        }
-        if select.limit.is_some() && select.order == SelectOrder::None {
-            notes.push(Note::Warning(
-                "on several cores, a run can take other rows; `sort` prevents this".to_owned(),
-            ));
-        }
-        let others = origin
-            .manifest()
-            .environments
-            .values()
-            .filter(|other| other.name != origin.environment().name);
-        for Environment { name, .. } in
-            others.filter(|other| !self::settings(other, &copies, "").is_empty())
-        {
-            notes.push(Note::Warning(format!("`[env.{name}]` has other places for these tables, which the new scenario does not get")));
-        }
+        notes.extend(target.gitignore_note());
+        notes.extend(caveats(&plan, select, &origin, &copies, &contract_path));
         notes.push(Note::Help(format!("run `runi run {}`", slug(&names.title))));
         Ok(ReplReply {
             output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()),
             notes,
         })
+    }
+
+    /// A copy of the chain whose last step is `select`, because that is the step that the sink reads.
+    fn chain_ending_in(
+        &self,
+        select: &SelectBuilder,
+        names: &ExportNames,
+    ) -> Result<(StepChain, ChainPlan), Error> {
+        let mut chain = self.chain.clone();
+        let plan =
+            match chain.steps.iter().any(|step| step.name == select.from) && !select.is_changed {
+                true => chain.plan(select)?,
+                false => chain.push(
+                    &SelectBuilder {
+                        is_changed: true,
+                        ..select.clone()
+                    },
+                    Some(&names.contract),
+                )?,
+            };
+        Ok((chain, plan))
     }
 
     /// Runs both over all rows, and returns their number and the run of the scenario if they are the same.
@@ -329,6 +245,168 @@ impl Session {
         }
         Ok((ours.count, record))
     }
+}
+
+fn exists(root: &Path, path: &str) -> bool {
+    root.join(path).symlink_metadata().is_ok()
+}
+
+/// The directory that an export writes to.
+struct ExportTarget<'a> {
+    root: &'a Path,
+    /// Whether the export creates the workspace.
+    is_new: bool,
+    /// The workspace that was inferred from data files, if the session started with those.
+    inferred: Option<&'a ExportFiles>,
+    /// The lines of `Runi.toml` that the new scenario needs.
+    settings: String,
+}
+
+impl ExportTarget<'_> {
+    /// The files to write except for the sink's contract, and the path of that contract.
+    fn files(
+        &self,
+        name: &str,
+        names: &ExportNames,
+        manifest: &Manifest,
+        copies: &ScenarioParts,
+        steps: &[&ChainStep],
+    ) -> Result<(ExportFiles, String), Error> {
+        let contracts = directory(&manifest.contracts, ".contract")?;
+        let feature_path = format!(
+            "{}{}.dsl",
+            directory(&manifest.features, ".dsl")?,
+            names.file
+        );
+        let mut files = ExportFiles::from([(feature_path, feature(&names, &copies, &steps))]);
+        let mut shared = ExportFiles::new();
+        for (path, text) in self.inferred.into_iter().flatten() {
+            let is_used = |view: &&str| copies.sources.iter().any(|(name, _)| name == view);
+            if let Some(view) = path
+                .strip_prefix("contracts/")
+                .and_then(|name| name.strip_suffix(".contract"))
+                .filter(is_used)
+            {
+                shared.insert(format!("{contracts}{view}.contract"), text.clone());
+            } else if self.is_new && path == MANIFEST {
+                shared.insert(path.clone(), without_sources(text) + &self.settings);
+            } else if self.is_new && path == ".gitignore" && !exists(self.root, path) {
+                shared.insert(path.clone(), text.clone());
+            }
+        }
+        let contract_path = format!("{contracts}{}.contract", names.file);
+        if shared.contains_key(&contract_path) {
+            return Err(
+                Error::new(format!("a source has the name `{}`", names.file))
+                    .at(name)
+                    .help("choose another name"),
+            );
+        }
+        // An earlier export may have written the contract of a source, and people may have improved it since.
+        files.extend(
+            shared
+                .into_iter()
+                .filter(|(path, _)| !exists(self.root, path)),
+        );
+        if let Some(path) = files
+            .keys()
+            .chain([&contract_path])
+            .find(|path| exists(self.root, path))
+        {
+            return Err(
+                Error::new(format!("`{path}` exists, so nothing was written"))
+                    .at(name)
+                    .help("choose another name"),
+            );
+        }
+        Ok((files, contract_path))
+    }
+
+    /// Explains a failed verification, with the settings that the workspace may be missing.
+    fn explain(&self, error: Error) -> Error {
+        let settings = &self.settings;
+        let all = self
+            .inferred
+            .and_then(|files| files.get(MANIFEST))
+            .map(|text| without_sources(text));
+        let needed = format!(
+            "{}{settings}",
+            all.as_deref()
+                .and_then(|text| text.get(text.find("\n[env.")?..))
+                .unwrap_or_default()
+        );
+        let error = Error {
+            message: format!("nothing was written: {}", error.message),
+            culprit: None,
+            ..error
+        };
+        match self.is_new || needed.is_empty() || error.blame == Blame::Interrupted {
+            true => error,
+            false => error.help(format!(
+                "if `{MANIFEST}` lacks these lines, add them and export again:\n{needed}"
+            )),
+        }
+    }
+
+    /// Advice for a new workspace in which git would track the outputs.
+    fn gitignore_note(&self) -> Option<Note> {
+        let ignores_output = |text: String| {
+            text.lines()
+                .any(|line| line.trim().trim_matches('/') == "out")
+        };
+        let path = self.root.join(".gitignore");
+        let is_tracked = self.is_new && !std::fs::read_to_string(path).is_ok_and(ignores_output);
+        is_tracked.then(|| {
+            Note::Help("add `out/` to `.gitignore`, so that the rows are not committed".to_owned())
+        })
+    }
+}
+
+/// Calls `run`, and removes the state directory if it created one: a rejected export must leave
+/// nothing in a directory that is not a workspace.
+fn without_new_state<T>(root: &Path, run: impl FnOnce() -> T) -> T {
+    let had_state = exists(root, ".runi");
+    let result = run();
+    if !had_state {
+        [".runi/tmp", ".runi"]
+            .iter()
+            .for_each(|path| drop(std::fs::remove_dir(root.join(path))));
+    }
+    result
+}
+
+/// How a run of the exported scenario can differ from what the session showed.
+fn caveats(
+    plan: &ChainPlan,
+    select: &SelectBuilder,
+    origin: &Workspace,
+    copies: &ScenarioParts,
+    contract_path: &str,
+) -> Vec<Note> {
+    let mut notes = Vec::new();
+    if !plan.node.sensitive.is_empty() {
+        let masked = quoted(&plan.node.sensitive);
+        notes.push(Note::Info(format!(
+            "the sink masks {masked}; `{contract_path}` can choose other masks"
+        )));
+    }
+    if select.limit.is_some() && select.order == SelectOrder::None {
+        notes.push(Note::Warning(
+            "on several cores, a run can take other rows; `sort` prevents this".to_owned(),
+        ));
+    }
+    let others = origin
+        .manifest()
+        .environments
+        .values()
+        .filter(|other| other.name != origin.environment().name);
+    for Environment { name, .. } in others.filter(|other| !settings(other, &copies, "").is_empty())
+    {
+        notes.push(Note::Warning(format!(
+            "`[env.{name}]` has other places for these tables, which the new scenario does not get"
+        )));
+    }
+    notes
 }
 
 /// The first directory in `[paths]`, with a `/` unless it is the workspace itself.

@@ -35,50 +35,7 @@ impl CoveragePlan {
         lookup: &dyn WorkspaceLookup,
         pipeline: &Pipeline,
     ) {
-        let mut uses = Vec::new();
-        for node in &pipeline.nodes {
-            if let NodeKind::Source(source) = &node.kind {
-                // In a test, the earlier output of a scenario is empty.
-                let binding = source.contract.as_ref().filter(|_| !source.previous);
-                uses.extend(binding.map(|binding| {
-                    (
-                        node.name.clone(),
-                        ContractApplication {
-                            contract: &binding.contract,
-                            node,
-                            sink: None,
-                            is_source: true,
-                        },
-                    )
-                }));
-            }
-            if let Some(binding) = &node.contract {
-                uses.push((
-                    format!("{}:contract", node.name),
-                    ContractApplication {
-                        contract: &binding.contract,
-                        node,
-                        sink: None,
-                        is_source: false,
-                    },
-                ));
-            }
-        }
-        for sink in &pipeline.sinks {
-            if let (Some(binding), Some(node)) =
-                (&sink.contract, pipeline.nodes.get(sink.input.index()))
-            {
-                uses.push((
-                    format!("sink:{}", sink.name),
-                    ContractApplication {
-                        contract: &binding.contract,
-                        node,
-                        sink: Some(sink),
-                        is_source: false,
-                    },
-                ));
-            }
-        }
+        let uses = applications(pipeline);
         let sources: Vec<&str> = uses
             .iter()
             .filter(|(_, used)| used.is_source)
@@ -219,6 +176,55 @@ impl CoveragePlan {
             self.row_probe(used.node, rows, taken, items);
         }
     }
+}
+
+/// Each application of a contract in a pipeline, with the name of its stage.
+fn applications(pipeline: &Pipeline) -> Vec<(String, ContractApplication<'_>)> {
+    let mut uses = Vec::new();
+    for node in &pipeline.nodes {
+        if let NodeKind::Source(source) = &node.kind {
+            // In a test, the earlier output of a scenario is empty.
+            let binding = source.contract.as_ref().filter(|_| !source.previous);
+            uses.extend(binding.map(|binding| {
+                (
+                    node.name.clone(),
+                    ContractApplication {
+                        contract: &binding.contract,
+                        node,
+                        sink: None,
+                        is_source: true,
+                    },
+                )
+            }));
+        }
+        if let Some(binding) = &node.contract {
+            uses.push((
+                format!("{}:contract", node.name),
+                ContractApplication {
+                    contract: &binding.contract,
+                    node,
+                    sink: None,
+                    is_source: false,
+                },
+            ));
+        }
+    }
+    for sink in &pipeline.sinks {
+        if let (Some(binding), Some(node)) =
+            (&sink.contract, pipeline.nodes.get(sink.input.index()))
+        {
+            uses.push((
+                format!("sink:{}", sink.name),
+                ContractApplication {
+                    contract: &binding.contract,
+                    node,
+                    sink: Some(sink),
+                    is_source: false,
+                },
+            ));
+        }
+    }
+    uses
 }
 
 /// The rules as the engine names them, each with the keys of the spans where it may be written.

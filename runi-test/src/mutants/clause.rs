@@ -84,33 +84,8 @@ impl ClauseRole {
                 .iter()
                 .any(|claim| self.proves(typer, tokens, scopes, at, claim));
         }
-        let holds_in = |mut rows: AggregatedView<'_>, in_filter: bool| {
-            // Other claims can be about the argument of a window function, which sees the rows of all branches.
-            if matches!(
-                claim,
-                EquivalenceClaim::Agree(..)
-                    | EquivalenceClaim::Differ(..)
-                    | EquivalenceClaim::Implied { .. }
-            ) {
-                let earlier = tokens
-                    .parent(at)
-                    .map(|case| branches(tokens, case))
-                    .unwrap_or_default();
-                rows = earlier
-                    .iter()
-                    .filter(|(branch, _)| branch.end < at)
-                    .fold(rows, |rows, (_, condition)| rows.without(typer, condition));
-            }
-            if matches!(
-                claim,
-                EquivalenceClaim::Agree(..) | EquivalenceClaim::Differ(..)
-            ) {
-                let (parts, own) = filter_around(tokens, at, in_filter).unwrap_or_default();
-                rows = rows
-                    .others(typer, &parts, own)
-                    .into_iter()
-                    .fold(rows, |rows, condition| rows.assuming(typer, condition));
-            }
+        let holds_in = |rows: AggregatedView<'_>, in_filter: bool| {
+            let rows = rows_reaching(typer, tokens, at, claim, rows, in_filter);
             holds(typer, claim, &rows, in_filter)
         };
         match self {
@@ -174,6 +149,44 @@ impl ClauseRole {
                 .any(|rows| holds_in(rows, false)),
         }
     }
+}
+
+/// Narrows `rows` by the earlier `case` branches and the other conditions around the token `at`.
+fn rows_reaching<'r>(
+    typer: SqlTyper<'_>,
+    tokens: &TokenizedSql<'_>,
+    at: usize,
+    claim: &EquivalenceClaim,
+    mut rows: AggregatedView<'r>,
+    in_filter: bool,
+) -> AggregatedView<'r> {
+    // Other claims can be about the argument of a window function, which sees the rows of all branches.
+    if matches!(
+        claim,
+        EquivalenceClaim::Agree(..)
+            | EquivalenceClaim::Differ(..)
+            | EquivalenceClaim::Implied { .. }
+    ) {
+        let earlier = tokens
+            .parent(at)
+            .map(|case| branches(tokens, case))
+            .unwrap_or_default();
+        rows = earlier
+            .iter()
+            .filter(|(branch, _)| branch.end < at)
+            .fold(rows, |rows, (_, condition)| rows.without(typer, condition));
+    }
+    if matches!(
+        claim,
+        EquivalenceClaim::Agree(..) | EquivalenceClaim::Differ(..)
+    ) {
+        let (parts, own) = filter_around(tokens, at, in_filter).unwrap_or_default();
+        rows = rows
+            .others(typer, &parts, own)
+            .into_iter()
+            .fold(rows, |rows, condition| rows.assuming(typer, condition));
+    }
+    rows
 }
 
 /// The parts of the `and` around a token, and the position of its own. `None` unless a row counts only when all of them are true.

@@ -212,6 +212,49 @@ impl SiteFinder<'_> {
             let is_idle = known(&without).has_key(&key.columns);
             self.drop_rule(used, used.field_tag(field, "unique"), without, is_idle);
         }
+        self.field_limits(used, field);
+        if rules
+            .matches
+            .as_ref()
+            .is_some_and(|(_, on_fail)| used.is_enforced(*on_fail))
+        {
+            let is_idle = used.was_checked(field, |earlier| earlier.matches == rules.matches);
+            self.drop_rule(
+                used,
+                used.field_tag(field, "matches"),
+                used.with_rules(field, |rules| rules.matches = None),
+                is_idle,
+            );
+        }
+        if rules
+            .format
+            .as_ref()
+            .is_some_and(|(_, on_fail)| used.is_enforced(*on_fail))
+        {
+            let is_idle = used.was_checked(field, |earlier| earlier.format == rules.format);
+            self.drop_rule(
+                used,
+                used.field_tag(field, "format"),
+                used.with_rules(field, |rules| rules.format = None),
+                is_idle,
+            );
+        }
+        if let (ContractHolder::Sink(sink), Some(tag)) =
+            (used.holder, used.field_tag(field, "mask"))
+        {
+            self.whole(
+                "drop-mask",
+                tag.into(),
+                "",
+                PipelineEdit::Unmask(sink, field.name.clone()),
+                false,
+            );
+        }
+    }
+
+    /// Adds the mutants of `@range` and `@length`.
+    fn field_limits(&mut self, used: &ContractSite<'_>, field: &Field) {
+        let (rules, typer) = (&field.rules, used.typer);
         if let Some(range) = rules
             .range
             .as_ref()
@@ -264,43 +307,6 @@ impl SiteFinder<'_> {
                 tag,
                 used.with_rules(field, |rules| rules.length = Some(moved.clone())),
                 is_idle && range.exclusive,
-            );
-        }
-        if rules
-            .matches
-            .as_ref()
-            .is_some_and(|(_, on_fail)| used.is_enforced(*on_fail))
-        {
-            let is_idle = used.was_checked(field, |earlier| earlier.matches == rules.matches);
-            self.drop_rule(
-                used,
-                used.field_tag(field, "matches"),
-                used.with_rules(field, |rules| rules.matches = None),
-                is_idle,
-            );
-        }
-        if rules
-            .format
-            .as_ref()
-            .is_some_and(|(_, on_fail)| used.is_enforced(*on_fail))
-        {
-            let is_idle = used.was_checked(field, |earlier| earlier.format == rules.format);
-            self.drop_rule(
-                used,
-                used.field_tag(field, "format"),
-                used.with_rules(field, |rules| rules.format = None),
-                is_idle,
-            );
-        }
-        if let (ContractHolder::Sink(sink), Some(tag)) =
-            (used.holder, used.field_tag(field, "mask"))
-        {
-            self.whole(
-                "drop-mask",
-                tag.into(),
-                "",
-                PipelineEdit::Unmask(sink, field.name.clone()),
-                false,
             );
         }
     }

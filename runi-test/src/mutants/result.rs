@@ -337,6 +337,22 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                     .map(|columns| (name.to_owned(), columns)),
             );
         }
+        keys.extend(self.clause_keys(&schema, &passed));
+        keys.retain(|key| {
+            key.iter()
+                .all(|name| schema.get(name).is_some_and(|column| !column.nullable))
+        });
+        RowFacts { keys, ..result }
+    }
+
+    /// The keys that `qualify`, `group by` and `distinct` give the result.
+    fn clause_keys(
+        &self,
+        schema: &Schema,
+        passed: &[(FromColumn<'s>, String)],
+    ) -> Vec<Vec<String>> {
+        let tokens = self.tokens;
+        let mut keys = Vec::new();
         let qualify = tokens.end(self.whole.start, |at| {
             at >= self.whole.end || tokens.key(at) == "qualify"
         });
@@ -365,11 +381,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                     .collect::<Option<Vec<_>>>(),
             );
         }
-        keys.retain(|key| {
-            key.iter()
-                .all(|name| schema.get(name).is_some_and(|column| !column.nullable))
-        });
-        RowFacts { keys, ..result }
+        keys
     }
 
     /// For `row_number() over (partition by …)`, the output columns of the partition.

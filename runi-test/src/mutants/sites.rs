@@ -332,45 +332,7 @@ impl<'a> SiteFinder<'a> {
             bindings: &rows.bindings,
         };
         let within = input.within(typer, rows)?;
-        let guards: Vec<String> = rows.when.iter().map(|guard| guard.sql.clone()).collect();
-        for (at, (clause, guard)) in body.when.iter().zip(&rows.when).enumerate() {
-            let others = AggregatedView::new(input.clone()).others(typer, &guards, at);
-            let protects = others.len() + 1 < guards.len();
-            let known = others
-                .into_iter()
-                .fold(input.clone(), |facts, other| facts.assuming(typer, other));
-            // It does not matter whether the guard chooses a row that the step would not change.
-            let reads = input.typed(typer, &guard.sql)?.reads;
-            let known = known.with_values_in(|name| {
-                !protects
-                    && reads.iter().any(|(read, _)| read == name)
-                    && ignores_null(typer, rows, &within, name)
-            });
-            let known = changes_value(typer, input, rows, body)
-                .filter(|_| !protects)
-                .into_iter()
-                .fold(known, |known, sql| known.promising(typer, &sql));
-            let is_idle = known.always(typer, &guard.sql);
-            let edit = PipelineEdit::Sql(
-                SqlSlot::Guard(node, at),
-                0..guard.sql.len(),
-                "true".to_owned(),
-            );
-            self.whole(
-                "drop-guard",
-                self.with_tag("@when", clause.sql.range),
-                "",
-                edit,
-                is_idle,
-            );
-            self.sql(
-                &clause.sql,
-                &guard.sql,
-                SqlSlot::Guard(node, at),
-                ClauseRole::Filter(known),
-                typer.bindings,
-            );
-        }
+        self.guards(node, rows, body, input, &within, typer)?;
         for (at, ((block, action), facts)) in body
             .actions
             .iter()
@@ -430,25 +392,6 @@ impl<'a> SiteFinder<'a> {
                     );
                 }
                 _ => {
-                    // The contract of a sink chooses its columns anyway. The columns that a `select` sees can change its rows.
-                    let columns = |pipeline: &Pipeline| -> Vec<Vec<String>> {
-                        let queries = pipeline
-                            .nodes
-                            .iter()
-                            .filter(|node| matches!(node.kind, NodeKind::Query(_)));
-                        let written = pipeline.sinks.iter().map(|sink| {
-                            sink.columns
-                                .iter()
-                                .map(|column| column.name.clone())
-                                .collect()
-                        });
-                        written
-                            .chain(
-                                queries
-                                    .map(|node| node.schema.names().map(str::to_owned).collect()),
-                            )
-                            .collect()
-                    };
                     let mutant = mutate(self.engine, self.pipeline, std::slice::from_ref(&skip));
                     let stays = |name: &str| {
                         within
@@ -459,12 +402,66 @@ impl<'a> SiteFinder<'a> {
                         && facts.schema.names().all(|name| {
                             stays(name) || !is_seen_after(self.pipeline, node, at, name)
                         })
-                        && mutant.is_some_and(|new| columns(&new) == columns(self.pipeline));
+                        && mutant.is_some_and(|new| {
+                            observable_columns(&new) == observable_columns(self.pipeline)
+                        });
                     self.whole("drop-action", whole, "", skip, is_idle);
                 }
             }
         }
         self.promises(node, body, &rows.then, rows.on_fail, within.last()?, typer);
+        Some(())
+    }
+
+    /// Adds the sites of a step's `@when` clauses.
+    fn guards(
+        &mut self,
+        node: usize,
+        rows: &RowsNode,
+        body: &StepBody,
+        input: &RowFacts,
+        within: &[RowFacts],
+        typer: SqlTyper<'_>,
+    ) -> Option<()> {
+        let guards: Vec<String> = rows.when.iter().map(|guard| guard.sql.clone()).collect();
+        for (at, (clause, guard)) in body.when.iter().zip(&rows.when).enumerate() {
+            let others = AggregatedView::new(input.clone()).others(typer, &guards, at);
+            let protects = others.len() + 1 < guards.len();
+            let known = others
+                .into_iter()
+                .fold(input.clone(), |facts, other| facts.assuming(typer, other));
+            // It does not matter whether the guard chooses a row that the step would not change.
+            let reads = input.typed(typer, &guard.sql)?.reads;
+            let known = known.with_values_in(|name| {
+                !protects
+                    && reads.iter().any(|(read, _)| read == name)
+                    && ignores_null(typer, rows, &within, name)
+            });
+            let known = changes_value(typer, input, rows, body)
+                .filter(|_| !protects)
+                .into_iter()
+                .fold(known, |known, sql| known.promising(typer, &sql));
+            let is_idle = known.always(typer, &guard.sql);
+            let edit = PipelineEdit::Sql(
+                SqlSlot::Guard(node, at),
+                0..guard.sql.len(),
+                "true".to_owned(),
+            );
+            self.whole(
+                "drop-guard",
+                self.with_tag("@when", clause.sql.range),
+                "",
+                edit,
+                is_idle,
+            );
+            self.sql(
+                &clause.sql,
+                &guard.sql,
+                SqlSlot::Guard(node, at),
+                ClauseRole::Filter(known),
+                typer.bindings,
+            );
+        }
         Some(())
     }
 
@@ -591,6 +588,24 @@ impl<'a> SiteFinder<'a> {
             }
         }
     }
+}
+
+/// The column names of all sinks and queries. A sink's contract selects its columns anyway, but the
+/// columns that a `select` sees can change its rows.
+fn observable_columns(pipeline: &Pipeline) -> Vec<Vec<String>> {
+    let queries = pipeline
+        .nodes
+        .iter()
+        .filter(|node| matches!(node.kind, NodeKind::Query(_)));
+    let written = pipeline.sinks.iter().map(|sink| {
+        sink.columns
+            .iter()
+            .map(|column| column.name.clone())
+            .collect()
+    });
+    written
+        .chain(queries.map(|node| node.schema.names().map(str::to_owned).collect()))
+        .collect()
 }
 
 /// Whether something after an action could see a column that the action removes. A step with a guard keeps its old values, for example.

@@ -92,11 +92,9 @@ pub(crate) fn check(
         .map(|sample| sample.tables.as_slice())
         .unwrap_or_default();
     let checker = PropertyChecker::new(pipeline, intent, &sources, others);
-    let (mut found, mut notes, mut reached) = (
-        Vec::<(PropertyViolation, PipelineProperty, &InputSample)>::new(),
-        BTreeSet::new(),
-        BTreeSet::new(),
-    );
+    let mut found = Vec::new();
+    let mut notes = BTreeSet::new();
+    let mut reached = BTreeSet::new();
     let has_select = pipeline
         .nodes
         .iter()
@@ -145,26 +143,7 @@ pub(crate) fn check(
                 .into_iter()
                 .filter(|breach| sample.is_valid || breach.code.id == codes::FAILS.id)
             {
-                // If no two runs agree, every comparison of this sink fails.
-                let is_explained =
-                    |(known, cause, _): &(PropertyViolation, PipelineProperty, &InputSample)| {
-                        known.is_like(&breach)
-                            || *cause == PipelineProperty::Repeated
-                                && known.on == breach.on
-                                && breach.expected.is_some()
-                    };
-                match found.iter_mut().find(|known| is_explained(known)) {
-                    None => found.push((breach, property, sample)),
-                    // Fewer rows are shrunk sooner.
-                    Some(known)
-                        if known.0.is_like(&breach)
-                            && sample.is_valid
-                            && size(&sample.tables) < size(&known.2.tables) =>
-                    {
-                        *known = (breach, property, sample);
-                    }
-                    Some(_) => {}
-                }
+                add_violation(&mut found, breach, property, sample);
             }
         }
     }
@@ -201,6 +180,34 @@ pub(crate) fn check(
     } else {
         Outcome::Violated { findings, notes }
     })
+}
+
+/// Records a violation unless a known one explains it. Of two alike, the smaller sample is kept.
+fn add_violation<'s>(
+    found: &mut Vec<(PropertyViolation, PipelineProperty, &'s InputSample)>,
+    breach: PropertyViolation,
+    property: PipelineProperty,
+    sample: &'s InputSample,
+) {
+    // If no two runs agree, every comparison of this sink fails.
+    let is_explained = |(known, cause, _): &(PropertyViolation, PipelineProperty, &InputSample)| {
+        known.is_like(&breach)
+            || *cause == PipelineProperty::Repeated
+                && known.on == breach.on
+                && breach.expected.is_some()
+    };
+    match found.iter_mut().find(|known| is_explained(known)) {
+        None => found.push((breach, property, sample)),
+        // Fewer rows are shrunk sooner.
+        Some(known)
+            if known.0.is_like(&breach)
+                && sample.is_valid
+                && size(&sample.tables) < size(&known.2.tables) =>
+        {
+            *known = (breach, property, sample);
+        }
+        Some(_) => {}
+    }
 }
 
 /// Whether no row has broken a rule of its source.

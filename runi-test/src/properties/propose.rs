@@ -128,43 +128,7 @@ impl Proposals {
             if wanted.is_empty() {
                 continue;
             }
-            // An example that expects no rows would pass with any mistake.
-            let sinks = if sample.is_valid {
-                search.written(&sample.tables)
-            } else {
-                BTreeSet::new()
-            };
-            // Without the row that it refers to, a violating row would also break its reference.
-            let references = search
-                .sources
-                .iter()
-                .flat_map(|source| &source.contract.references);
-            let references: BTreeSet<String> = references
-                .map(|reference| reference.column.clone())
-                .collect();
-            let tangled = (!sample.is_valid && !references.is_empty())
-                .then(|| search.tangled(&sample.tables))
-                .flatten();
-            let reaches_all = |tables: &[TestTable]| {
-                search
-                    .reached(tables)
-                    .is_some_and(|reached| reached.is_superset(&wanted))
-                    && (sinks.is_empty() || search.written(tables).is_superset(&sinks))
-                    && tangled
-                        .is_none_or(|most| search.tangled(tables).is_some_and(|rows| rows <= most))
-            };
-            let read = if sample.is_valid {
-                names(pipeline, "")
-            } else {
-                references
-            };
-            let tables = shrink(
-                &search.sources,
-                &sample.tables,
-                sample.is_valid,
-                &read,
-                reaches_all,
-            );
+            let tables = minimize(&search, &sample, &wanted);
             let Some(example) = search.example(&tables) else {
                 continue;
             };
@@ -177,22 +141,7 @@ impl Proposals {
             if covers.is_empty() {
                 continue;
             }
-            let name = if sample.is_valid {
-                "generated rows"
-            } else {
-                "generated rows that break rules"
-            };
-            let numbered = (1..).map(|number| {
-                if number == 1 {
-                    name.to_owned()
-                } else {
-                    format!("{name}, part {number}")
-                }
-            });
-            let title = numbered
-                .into_iter()
-                .find(|title| titles.insert(title.clone()))
-                .unwrap_or_default();
+            let title = unique_title(&sample, &mut titles);
             let (path, slug, end) = (
                 pipeline.origin.path.clone(),
                 pipeline.slug.clone(),
@@ -266,6 +215,70 @@ impl Proposals {
         }
         Ok(files)
     }
+}
+
+/// Shrinks a sample to the fewest rows that still cover the `wanted` items.
+fn minimize(
+    search: &ProposalSearch<'_>,
+    sample: &InputSample,
+    wanted: &BTreeSet<Item>,
+) -> Vec<TestTable> {
+    // An example that expects no rows would pass with any mistake.
+    let sinks = if sample.is_valid {
+        search.written(&sample.tables)
+    } else {
+        BTreeSet::new()
+    };
+    // Without the row that it refers to, a violating row would also break its reference.
+    let references = search
+        .sources
+        .iter()
+        .flat_map(|source| &source.contract.references);
+    let references: BTreeSet<String> = references
+        .map(|reference| reference.column.clone())
+        .collect();
+    let tangled = (!sample.is_valid && !references.is_empty())
+        .then(|| search.tangled(&sample.tables))
+        .flatten();
+    let reaches_all = |tables: &[TestTable]| {
+        search
+            .reached(tables)
+            .is_some_and(|reached| reached.is_superset(&wanted))
+            && (sinks.is_empty() || search.written(tables).is_superset(&sinks))
+            && tangled.is_none_or(|most| search.tangled(tables).is_some_and(|rows| rows <= most))
+    };
+    let read = if sample.is_valid {
+        names(search.pipeline, "")
+    } else {
+        references
+    };
+    shrink(
+        &search.sources,
+        &sample.tables,
+        sample.is_valid,
+        &read,
+        reaches_all,
+    )
+}
+
+/// Chooses a title that is not among `titles`, and adds it to them.
+fn unique_title(sample: &InputSample, titles: &mut BTreeSet<String>) -> String {
+    let name = if sample.is_valid {
+        "generated rows"
+    } else {
+        "generated rows that break rules"
+    };
+    let numbered = (1..).map(|number| {
+        if number == 1 {
+            name.to_owned()
+        } else {
+            format!("{name}, part {number}")
+        }
+    });
+    numbered
+        .into_iter()
+        .find(|title| titles.insert(title.clone()))
+        .unwrap_or_default()
 }
 
 struct ProposalSearch<'a> {

@@ -135,14 +135,6 @@ impl ValueDomain {
         ty: &ArrowType,
         seed: u64,
     ) -> Result<ArrayRef> {
-        let nulls = || {
-            Some(
-                picks
-                    .iter()
-                    .map(|pick| !matches!(pick, ValuePick::Null))
-                    .collect::<NullBuffer>(),
-            )
-        };
         Ok(match (self, ty) {
             (Self::Numbers(numbers), _) => {
                 let value = |pick: &ValuePick| match *pick {
@@ -154,53 +146,7 @@ impl ValueDomain {
                 };
                 from_integers(picks.iter().map(value), ty)?
             }
-            (Self::Texts(texts, edges), _) => {
-                if picks.len() >= MANY
-                    && picks
-                        .iter()
-                        .all(|pick| matches!(pick, ValuePick::Any(_) | ValuePick::Null))
-                    && let Some((table, position)) = texts.table()
-                {
-                    let positions: Vec<u32> = picks
-                        .iter()
-                        .map(|pick| {
-                            if let ValuePick::Any(hash) = pick {
-                                position(*hash)
-                            } else {
-                                0
-                            }
-                        })
-                        .collect();
-                    return Ok(take(
-                        table,
-                        &UInt32Array::new(
-                            positions.into(),
-                            nulls().filter(|nulls| nulls.null_count() > 0),
-                        ),
-                        None,
-                    )?);
-                }
-                let (mut column, mut text) =
-                    (StringViewBuilder::with_capacity(picks.len()), String::new());
-                for pick in picks {
-                    match *pick {
-                        ValuePick::Null | ValuePick::Number(_) => column.append_null(),
-                        ValuePick::Nth(number) => {
-                            column.append_value(starting_with(edges, number, |number| {
-                                texts.nth(number, seed)
-                            }))
-                        }
-                        ValuePick::Unusual(hash) => column
-                            .append_value(texts.nth(below(hash, texts.count().min(1 << 24)), seed)),
-                        ValuePick::Any(hash) => {
-                            text.clear();
-                            texts.any(hash, &mut text);
-                            column.append_value(&text);
-                        }
-                    }
-                }
-                Arc::new(column.finish())
-            }
+            (Self::Texts(texts, edges), _) => string_values(texts, edges, picks, seed)?,
             (Self::OneOf(values), _) => {
                 let at = |pick: &ValuePick| match *pick {
                     ValuePick::Null | ValuePick::Number(_) => None,
@@ -232,7 +178,7 @@ impl ValueDomain {
                 Arc::new(StructArray::try_new(
                     fields.clone(),
                     columns.collect::<Result<_>>()?,
-                    nulls(),
+                    nulls(picks),
                 )?)
             }
             (Self::List(item, least), ArrowType::List(field)) => {
@@ -242,7 +188,7 @@ impl ValueDomain {
                     Arc::clone(field),
                     offsets,
                     item.values(&items, field.data_type(), seed)?,
-                    nulls(),
+                    nulls(picks),
                 )?)
             }
             (Self::Map(key, value), ArrowType::Map(field, _)) => {
@@ -271,7 +217,7 @@ impl ValueDomain {
                     Arc::clone(field),
                     offsets,
                     entries.as_struct().clone(),
-                    nulls(),
+                    nulls(picks),
                     false,
                 )?)
             }
@@ -292,6 +238,67 @@ impl ValueDomain {
             _ => ValuePick::Null,
         }
     }
+}
+
+fn nulls(picks: &[ValuePick]) -> Option<NullBuffer> {
+    Some(
+        picks
+            .iter()
+            .map(|pick| !matches!(pick, ValuePick::Null))
+            .collect::<NullBuffer>(),
+    )
+}
+
+/// One string for each pick. `edges` are the boundary values, which come first.
+fn string_values(
+    texts: &StringGenerator,
+    edges: &[String],
+    picks: &[ValuePick],
+    seed: u64,
+) -> Result<ArrayRef> {
+    if picks.len() >= MANY
+        && picks
+            .iter()
+            .all(|pick| matches!(pick, ValuePick::Any(_) | ValuePick::Null))
+        && let Some((table, position)) = texts.table()
+    {
+        let positions: Vec<u32> = picks
+            .iter()
+            .map(|pick| {
+                if let ValuePick::Any(hash) = pick {
+                    position(*hash)
+                } else {
+                    0
+                }
+            })
+            .collect();
+        return Ok(take(
+            table,
+            &UInt32Array::new(
+                positions.into(),
+                nulls(picks).filter(|nulls| nulls.null_count() > 0),
+            ),
+            None,
+        )?);
+    }
+    let (mut column, mut text) = (StringViewBuilder::with_capacity(picks.len()), String::new());
+    for pick in picks {
+        match *pick {
+            ValuePick::Null | ValuePick::Number(_) => column.append_null(),
+            ValuePick::Nth(number) => column.append_value(starting_with(edges, number, |number| {
+                texts.nth(number, seed)
+            })),
+            ValuePick::Unusual(hash) => {
+                column.append_value(texts.nth(below(hash, texts.count().min(1 << 24)), seed))
+            }
+            ValuePick::Any(hash) => {
+                text.clear();
+                texts.any(hash, &mut text);
+                column.append_value(&text);
+            }
+        }
+    }
+    Ok(Arc::new(column.finish()))
 }
 
 /// The items of lists or maps, and where those of each begin.

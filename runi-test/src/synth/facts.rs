@@ -151,25 +151,9 @@ impl ConstraintFinder<'_> {
                 self.visit(right, holds, optional);
             }
             Expr::BinaryOp { left, op, right } => {
-                let test = match (op, holds) {
-                    (BinaryOperator::Lt, true) | (BinaryOperator::GtEq, false) => {
-                        ConstraintOperator::Less
-                    }
-                    (BinaryOperator::LtEq, true) | (BinaryOperator::Gt, false) => {
-                        ConstraintOperator::AtMost
-                    }
-                    (BinaryOperator::Eq, true) | (BinaryOperator::NotEq, false) => {
-                        ConstraintOperator::Equal
-                    }
-                    (BinaryOperator::GtEq, true) | (BinaryOperator::Lt, false) => {
-                        ConstraintOperator::AtLeast
-                    }
-                    (BinaryOperator::Gt, true) | (BinaryOperator::LtEq, false) => {
-                        ConstraintOperator::More
-                    }
-                    _ => return,
-                };
-                self.compare(left, test, right, optional);
+                if let Some(test) = constraint_operator(op, holds) {
+                    self.compare(left, test, right, optional);
+                }
             }
             Expr::Between {
                 expr,
@@ -178,26 +162,13 @@ impl ConstraintFinder<'_> {
                 high,
             } => {
                 let inside = holds != *negated;
-                self.compare(
-                    expr,
-                    if inside {
-                        ConstraintOperator::AtLeast
-                    } else {
-                        ConstraintOperator::Less
-                    },
-                    low,
-                    optional || !inside,
-                );
-                self.compare(
-                    expr,
-                    if inside {
-                        ConstraintOperator::AtMost
-                    } else {
-                        ConstraintOperator::More
-                    },
-                    high,
-                    optional || !inside,
-                );
+                let (to_low, to_high) = if inside {
+                    (ConstraintOperator::AtLeast, ConstraintOperator::AtMost)
+                } else {
+                    (ConstraintOperator::Less, ConstraintOperator::More)
+                };
+                self.compare(expr, to_low, low, optional || !inside);
+                self.compare(expr, to_high, high, optional || !inside);
             }
             Expr::InList {
                 expr,
@@ -351,47 +322,24 @@ impl ConstraintFinder<'_> {
         optional: bool,
         facts: &mut Vec<FieldConstraint>,
     ) {
+        let mut solve = |side, test, other| self.solve(side, test, other, optional, facts);
         match side {
-            Expr::Nested(inner) => self.solve(inner, test, other, optional, facts),
+            Expr::Nested(inner) => solve(inner, test, other),
             Expr::BinaryOp {
                 left,
                 op: BinaryOperator::Plus,
                 right,
             } => {
-                self.solve(
-                    left,
-                    test,
-                    format!("({other}) - ({right})"),
-                    optional,
-                    facts,
-                );
-                self.solve(
-                    right,
-                    test,
-                    format!("({other}) - ({left})"),
-                    optional,
-                    facts,
-                );
+                solve(left, test, format!("({other}) - ({right})"));
+                solve(right, test, format!("({other}) - ({left})"));
             }
             Expr::BinaryOp {
                 left,
                 op: BinaryOperator::Minus,
                 right,
             } => {
-                self.solve(
-                    left,
-                    test,
-                    format!("({right}) + ({other})"),
-                    optional,
-                    facts,
-                );
-                self.solve(
-                    right,
-                    test.mirrored(),
-                    format!("({left}) - ({other})"),
-                    optional,
-                    facts,
-                );
+                solve(left, test, format!("({right}) + ({other})"));
+                solve(right, test.mirrored(), format!("({left}) - ({other})"));
             }
             // A negative factor would turn any other comparison around.
             Expr::BinaryOp {
@@ -399,19 +347,15 @@ impl ConstraintFinder<'_> {
                 op: BinaryOperator::Multiply,
                 right,
             } if test == ConstraintOperator::Equal => {
-                self.solve(
+                solve(
                     left,
                     test,
                     format!("cast({other} as double) / nullif({right}, 0)"),
-                    optional,
-                    facts,
                 );
-                self.solve(
+                solve(
                     right,
                     test,
                     format!("cast({other} as double) / nullif({left}, 0)"),
-                    optional,
-                    facts,
                 );
             }
             Expr::BinaryOp {
@@ -419,24 +363,12 @@ impl ConstraintFinder<'_> {
                 op: BinaryOperator::Divide,
                 right,
             } if test == ConstraintOperator::Equal => {
-                self.solve(
-                    left,
-                    test,
-                    format!("({other}) * ({right})"),
-                    optional,
-                    facts,
-                );
+                solve(left, test, format!("({other}) * ({right})"));
             }
             Expr::UnaryOp {
                 op: UnaryOperator::Minus,
                 expr,
-            } => self.solve(
-                expr,
-                test.mirrored(),
-                format!("-({other})"),
-                optional,
-                facts,
-            ),
+            } => solve(expr, test.mirrored(), format!("-({other})")),
             _ => match in_seconds(side) {
                 Some(
                     span @ Expr::BinaryOp {
@@ -444,21 +376,13 @@ impl ConstraintFinder<'_> {
                         ..
                     },
                 ) => {
-                    self.solve(
+                    solve(
                         span,
                         test,
                         format!("to_timestamp({other}) - to_timestamp(0)"),
-                        optional,
-                        facts,
                     );
                 }
-                Some(time) => self.solve(
-                    time,
-                    test,
-                    format!("to_timestamp({other})"),
-                    optional,
-                    facts,
-                ),
+                Some(time) => solve(time, test, format!("to_timestamp({other})")),
                 None => facts.extend(self.fact(side, test, vec![other], optional)),
             },
         }
@@ -499,4 +423,16 @@ impl ConstraintFinder<'_> {
             optional,
         })
     }
+}
+
+/// The constraint for a comparison that must be true (`holds`) or false.
+fn constraint_operator(op: &BinaryOperator, holds: bool) -> Option<ConstraintOperator> {
+    Some(match (op, holds) {
+        (BinaryOperator::Lt, true) | (BinaryOperator::GtEq, false) => ConstraintOperator::Less,
+        (BinaryOperator::LtEq, true) | (BinaryOperator::Gt, false) => ConstraintOperator::AtMost,
+        (BinaryOperator::Eq, true) | (BinaryOperator::NotEq, false) => ConstraintOperator::Equal,
+        (BinaryOperator::GtEq, true) | (BinaryOperator::Lt, false) => ConstraintOperator::AtLeast,
+        (BinaryOperator::Gt, true) | (BinaryOperator::LtEq, false) => ConstraintOperator::More,
+        _ => return None,
+    })
 }

@@ -131,36 +131,7 @@ impl FieldGroup {
     /// `kind <> 'refund' or amount < 0` does not make refunds rare.
     fn draw(&self, judge: &RowValidator, rows: &[u64], attempt: u64) -> Result<DrawnRows> {
         let draw = attempt / 2;
-        // First, all fields have their boundary values together. Then each has them alone, in case that they do not go together.
-        let edges = self
-            .columns
-            .iter()
-            .map(|column| column.edges.len() as u64)
-            .max()
-            .unwrap_or(0)
-            .max(1);
-        let column = |(column, turn): (&Arc<ColumnGenerator>, u64)| {
-            let cell = |row: &u64| {
-                let has_edge =
-                    *row < edges && draw == 0 || row / edges == turn && draw < EDGE_DRAWS;
-                if column.is_pinned {
-                    CellRequest::first(*row)
-                } else {
-                    CellRequest {
-                        row: *row,
-                        attempt: draw,
-                        edge: has_edge.then_some(row % edges),
-                    }
-                }
-            };
-            column.values(&rows.iter().map(cell).collect::<Vec<_>>())
-        };
-        let mut columns = self
-            .columns
-            .iter()
-            .zip(1..)
-            .map(column)
-            .collect::<Result<Vec<_>>>()?;
+        let mut columns = self.draw_unconstrained(rows, draw)?;
         for computed in self.plan(judge, (draw as usize).saturating_sub(PLANS) % PLANS) {
             let column = &self.columns[computed.column];
             let hash = |at: usize| derive(derive(!column.seed, rows[at]), attempt);
@@ -235,6 +206,35 @@ impl FieldGroup {
             column.reject_real(values, &mut valid)?;
         }
         Ok((columns, valid))
+    }
+
+    /// Draws each column on its own, before the comparisons between fields are applied.
+    fn draw_unconstrained(&self, rows: &[u64], draw: u64) -> Result<Vec<ArrayRef>> {
+        // First, all fields have their boundary values together. Then each has them alone, in case that they do not go together.
+        let edges = self
+            .columns
+            .iter()
+            .map(|column| column.edges.len() as u64)
+            .max()
+            .unwrap_or(0)
+            .max(1);
+        let column = |(column, turn): (&Arc<ColumnGenerator>, u64)| {
+            let cell = |row: &u64| {
+                let has_edge =
+                    *row < edges && draw == 0 || row / edges == turn && draw < EDGE_DRAWS;
+                if column.is_pinned {
+                    CellRequest::first(*row)
+                } else {
+                    CellRequest {
+                        row: *row,
+                        attempt: draw,
+                        edge: has_edge.then_some(row % edges),
+                    }
+                }
+            };
+            column.values(&rows.iter().map(cell).collect::<Vec<_>>())
+        };
+        self.columns.iter().zip(1..).map(column).collect()
     }
 }
 

@@ -90,16 +90,7 @@ impl Profile {
             },
             &ReadOptions::default(),
         )?;
-        let mut sensitive = contract.sensitive_fields();
-        let inherits = |name: &&String| !sensitive_targets(contracts, contract, name).is_empty();
-        sensitive.extend(
-            contract
-                .references
-                .iter()
-                .map(|reference| &reference.column)
-                .filter(inherits)
-                .cloned(),
-        );
+        let sensitive = sensitive_fields(contract, contracts);
         let is_secret = |field: &Field| {
             sensitive.contains(&field.name)
                 || contract
@@ -162,16 +153,7 @@ impl Profile {
             .filter(|((field, _), _)| !is_ignored(field))
         {
             let mut profile = FieldProfile::new(field, values, is_secret(field), real)?;
-            let earlier = fields
-                .iter()
-                .enumerate()
-                .rev()
-                .take(NEIGHBOURS)
-                .map(|(at, other)| (at, profile.shared_information(other)));
-            profile.follows = earlier
-                .filter(|(_, shared)| *shared > 0.0)
-                .max_by(|one, other| one.1.total_cmp(&other.1))
-                .map(|(at, _)| at);
+            profile.follows = best_predictor(&profile, &fields);
             fields.push(profile);
         }
         Ok(Self(Arc::new(fields)))
@@ -184,6 +166,35 @@ impl Profile {
             seed,
         })
     }
+}
+
+/// The fields that are sensitive themselves, or that reference a sensitive field.
+fn sensitive_fields(contract: &Contract, contracts: &[ContractEntry]) -> Vec<String> {
+    let mut sensitive = contract.sensitive_fields();
+    let inherits = |name: &&String| !sensitive_targets(contracts, contract, name).is_empty();
+    sensitive.extend(
+        contract
+            .references
+            .iter()
+            .map(|reference| &reference.column)
+            .filter(inherits)
+            .cloned(),
+    );
+    sensitive
+}
+
+/// The index of the preceding field that shares the most information with `profile`.
+fn best_predictor(profile: &FieldProfile, fields: &[FieldProfile]) -> Option<usize> {
+    let earlier = fields
+        .iter()
+        .enumerate()
+        .rev()
+        .take(NEIGHBOURS)
+        .map(|(at, other)| (at, profile.shared_information(other)));
+    earlier
+        .filter(|(_, shared)| *shared > 0.0)
+        .max_by(|one, other| one.1.total_cmp(&other.1))
+        .map(|(at, _)| at)
 }
 
 /// The contracts with a sensitive field that a field takes its values from, also through further references.

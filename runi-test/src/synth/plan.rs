@@ -269,38 +269,7 @@ impl SynthPlanner<'_> {
             }
         }
         if field.ty.is_ordered() {
-            let mut limits = (i128::MIN, i128::MAX);
-            for fact in &facts {
-                let Some(value) = fact.operands.first().and_then(constant) else {
-                    continue;
-                };
-                // The type may have rounded the constant, so the bound itself stays if the rules accept it.
-                let test = match (
-                    fact.test,
-                    column.judge.accepts(&[Arc::clone(&value)])? == [true],
-                ) {
-                    (ConstraintOperator::Less, true) if stands_alone(contract, at) => {
-                        ConstraintOperator::AtMost
-                    }
-                    (ConstraintOperator::More, true) if stands_alone(contract, at) => {
-                        ConstraintOperator::AtLeast
-                    }
-                    (test, _) => test,
-                };
-                limits = to_integers(&value)?
-                    .into_iter()
-                    .flatten()
-                    .fold(limits, |limits, bound| test.narrow(limits, bound));
-            }
-            if let Some(day) = day(&field.ty).filter(|_| facts.iter().any(expires)) {
-                let now =
-                    constant(&"now()".to_owned()).and_then(|now| to_integers(&now).ok()?.pop()?);
-                let end = now
-                    .filter(|now| *now > limits.0)
-                    .map_or(limits.1, |now| now.min(limits.1));
-                // The rows must still be valid when somebody reads them.
-                limits.0 += (end.saturating_sub(limits.0) / 2).clamp(0, day);
-            }
+            let limits = ordered_limits(contract, at, field, column, &facts, constant)?;
             return NumberDomain::new(field, limits)?
                 .map(|numbers| ValueDomain::Numbers(Box::new(numbers)))
                 .ok_or_else(|| column.stuck(0));
@@ -345,6 +314,49 @@ impl SynthPlanner<'_> {
             is_unique,
         )
     }
+}
+
+/// The lowest and highest value that comparisons with constants allow for the field at index `at`.
+fn ordered_limits(
+    contract: &Contract,
+    at: usize,
+    field: &Field,
+    column: &ColumnGenerator,
+    facts: &[FieldConstraint],
+    constant: impl Fn(&String) -> Option<ArrayRef>,
+) -> Result<(i128, i128)> {
+    let mut limits = (i128::MIN, i128::MAX);
+    for fact in facts {
+        let Some(value) = fact.operands.first().and_then(&constant) else {
+            continue;
+        };
+        // The type may have rounded the constant, so the bound itself stays if the rules accept it.
+        let test = match (
+            fact.test,
+            column.judge.accepts(&[Arc::clone(&value)])? == [true],
+        ) {
+            (ConstraintOperator::Less, true) if stands_alone(contract, at) => {
+                ConstraintOperator::AtMost
+            }
+            (ConstraintOperator::More, true) if stands_alone(contract, at) => {
+                ConstraintOperator::AtLeast
+            }
+            (test, _) => test,
+        };
+        limits = to_integers(&value)?
+            .into_iter()
+            .flatten()
+            .fold(limits, |limits, bound| test.narrow(limits, bound));
+    }
+    if let Some(day) = day(&field.ty).filter(|_| facts.iter().any(expires)) {
+        let now = constant(&"now()".to_owned()).and_then(|now| to_integers(&now).ok()?.pop()?);
+        let end = now
+            .filter(|now| *now > limits.0)
+            .map_or(limits.1, |now| now.min(limits.1));
+        // The rows must still be valid when somebody reads them.
+        limits.0 += (end.saturating_sub(limits.0) / 2).clamp(0, day);
+    }
+    Ok(limits)
 }
 
 /// Whether a comparison sets a lower bound that rises with the time.

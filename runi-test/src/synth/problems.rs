@@ -187,22 +187,7 @@ pub(super) fn contradiction(
             needed.push(rule)
         }
     }
-    let mut names: Vec<String> = needed.iter().map(|rule| rule.shown()).collect();
-    let message = match names.pop() {
-        Some(last) if names.len() == 1 => format!(
-            "no row of `{name}` was found that keeps both {} and {last}",
-            names.concat()
-        ),
-        Some(last) if names.is_empty() => format!("no row of `{name}` was found that keeps {last}"),
-        Some(last) => format!(
-            "no row of `{name}` was found that keeps {} and {last}",
-            names.join(", ")
-        ),
-        None => format!(
-            "no values were found for `{}` of `{name}`",
-            fields.join("`, `")
-        ),
-    };
+    let message = contradiction_message(name, fields, &needed);
     let first = needed.first().map_or_else(
         || place(entry, &format!("field/{}", fields.concat())),
         |rule| rule.place(entry),
@@ -235,13 +220,42 @@ pub(super) fn contradiction(
             ));
         }
     }
-    let is_blamed = |one: &&Reference| {
+    Ok(diagnostic.with_help(contradiction_help(planner, &whole, name, fields, &needed)))
+}
+
+fn contradiction_message(name: &str, fields: &[String], needed: &[&RuleRef]) -> String {
+    let mut names: Vec<String> = needed.iter().map(|rule| rule.shown()).collect();
+    match names.pop() {
+        Some(last) if names.len() == 1 => format!(
+            "no row of `{name}` was found that keeps both {} and {last}",
+            names.concat()
+        ),
+        Some(last) if names.is_empty() => format!("no row of `{name}` was found that keeps {last}"),
+        Some(last) => format!(
+            "no row of `{name}` was found that keeps {} and {last}",
+            names.join(", ")
+        ),
+        None => format!(
+            "no values were found for `{}` of `{name}`",
+            fields.join("`, `")
+        ),
+    }
+}
+
+fn contradiction_help(
+    planner: &SynthPlanner<'_>,
+    whole: &Contract,
+    name: &str,
+    fields: &[String],
+    needed: &[&RuleRef],
+) -> String {
+    let is_involved = |one: &&Reference| {
         one.contract != name
             && needed.contains(&&RuleRef::OfField("references", one.column.clone()))
     };
     let is_key = |field: &String| whole.unique_columns().any(|key| key.contains(field));
     let like = &planner.options.like;
-    let help = match whole.references.iter().find(is_blamed).map(|reference| &reference.contract) {
+    match whole.references.iter().find(is_involved).map(|reference| &reference.contract) {
         Some(target) if like.contains_key(name) && !like.contains_key(target) => {
             format!(
                 "add `--like {target}=FILE`, so that `{target}` avoids its real values too, or allow more rows with `--rows-of {target}=N`"
@@ -254,8 +268,7 @@ pub(super) fn contradiction(
         None => {
             "change a rule; if valid rows are only rare, narrow the fields, or write a comparison such as `total = net + tax`".to_owned()
         }
-    };
-    Ok(diagnostic.with_help(help))
+}
 }
 
 pub(super) fn too_few(

@@ -96,17 +96,7 @@ impl Retests {
                 .entry(path.to_owned())
                 .or_insert_with(|| Fingerprint::of_times(workspace, path))
         };
-        self.features.retain(|path, feature| {
-            digests.get(path.as_str()) == Some(&feature.digest)
-                && feature
-                    .tests
-                    .iter()
-                    .all(|test| test.is_some_and(|test| self.known.contains_key(&test)))
-                && feature
-                    .data
-                    .iter()
-                    .all(|(path, old)| old.is_some() && *old == times(path))
-        });
+        self.forget_changed_features(&digests, &mut times);
         let stale: BTreeSet<&str> = digests
             .keys()
             .copied()
@@ -173,11 +163,45 @@ impl Retests {
             unchanged.len(),
             unchanged.values().filter(|passed| !**passed).count(),
         );
-        let doubted = std::mem::take(&mut self.doubted);
         self.known = unchanged;
-        for (fingerprint, test) in new
+        self.remember(new, &results, is_settled);
+        Ok(Ok(Tested {
+            results,
+            unchanged: count,
+            still_failing,
+        }))
+    }
+
+    /// Forgets the features whose text or data has changed, or that have a test without a result.
+    fn forget_changed_features(
+        &mut self,
+        digests: &BTreeMap<&str, ItemDigest>,
+        mut times: impl FnMut(&str) -> Option<Fingerprint>,
+    ) {
+        self.features.retain(|path, feature| {
+            digests.get(path.as_str()) == Some(&feature.digest)
+                && feature
+                    .tests
+                    .iter()
+                    .all(|test| test.is_some_and(|test| self.known.contains_key(&test)))
+                && feature
+                    .data
+                    .iter()
+                    .all(|(path, old)| old.is_some() && *old == times(path))
+        });
+    }
+
+    /// Stores new results. If files changed during the round, a result counts only the second time.
+    fn remember(
+        &mut self,
+        fingerprints: Vec<Option<Fingerprint>>,
+        results: &[TestRuns],
+        is_settled: bool,
+    ) {
+        let doubted = std::mem::take(&mut self.doubted);
+        for (fingerprint, test) in fingerprints
             .into_iter()
-            .zip(&results)
+            .zip(results)
             .filter_map(|(fingerprint, test)| Some((fingerprint?, test)))
         {
             if is_settled || doubted.contains(&fingerprint) {
@@ -186,10 +210,5 @@ impl Retests {
                 self.doubted.insert(fingerprint);
             }
         }
-        Ok(Ok(Tested {
-            results,
-            unchanged: count,
-            still_failing,
-        }))
     }
 }

@@ -127,25 +127,7 @@ impl DataFusionScope<'_> {
             .map(|rows| format!(" filter (where {})", bare(rows)))
             .unwrap_or_default();
         if let Some(window) = &call.over {
-            // DataFusion converts the offset of a range to the type of the key.
-            if call.distinct
-                || window.frame.starts_with("range")
-                    && window.frame.contains(|c: char| c.is_ascii_digit())
-            {
-                return Err(
-                    "`distinct` or a `range` with an offset in a window function".to_owned(),
-                );
-            }
-            let clauses = [
-                ("partition by ", self.list(&window.partition, Self::key)?),
-                ("order by ", self.sort_keys(&window.order)?),
-            ];
-            let clauses: String = clauses
-                .iter()
-                .filter(|(_, sql)| !sql.is_empty())
-                .map(|(word, sql)| format!("{word}{sql} "))
-                .collect();
-            suffix += &format!(" over ({clauses}{})", window.frame);
+            suffix += &self.over_clause(call, window)?;
         }
         // DataFusion subtracts the rows that leave a frame, which is not exact for floats.
         let is_moving = call
@@ -220,5 +202,26 @@ impl DataFusionScope<'_> {
             ) if call.over.is_some() => Ok(of(&self.list(&call.args, Self::scalar)?)),
             _ => Err(refused()),
         }
+    }
+
+    /// The `over (…)` clause of a window function, with a leading space.
+    fn over_clause(&self, call: &Aggregate, window: &Window) -> EmitResult<String> {
+        // DataFusion converts the offset of a range to the type of the key.
+        if call.distinct
+            || window.frame.starts_with("range")
+                && window.frame.contains(|c: char| c.is_ascii_digit())
+        {
+            return Err("`distinct` or a `range` with an offset in a window function".to_owned());
+        }
+        let clauses = [
+            ("partition by ", self.list(&window.partition, Self::key)?),
+            ("order by ", self.sort_keys(&window.order)?),
+        ];
+        let clauses: String = clauses
+            .iter()
+            .filter(|(_, sql)| !sql.is_empty())
+            .map(|(word, sql)| format!("{word}{sql} "))
+            .collect();
+        Ok(format!(" over ({clauses}{})", window.frame))
     }
 }

@@ -195,6 +195,17 @@ fn merge_bounds(
             }
         }
     }
+    add_limits(name, ty, min, max, annotations);
+}
+
+/// Expresses the limits of a field as `@range` or `@length`.
+fn add_limits(
+    name: &str,
+    ty: &DataType,
+    mut min: Option<AnnotatedLimit>,
+    mut max: Option<AnnotatedLimit>,
+    annotations: &mut Vec<CodeAnnotation>,
+) {
     let Some(origin) = min
         .as_ref()
         .or(max.as_ref())
@@ -232,7 +243,7 @@ fn merge_bounds(
         args.push("exclusive=true".to_owned());
     }
     if !args.is_empty() {
-        let tag = if is_length { "length" } else { "range" };
+        let tag = if ty.is_textual() { "length" } else { "range" };
         annotations.push(CodeAnnotation {
             meaning: AnnotationKind::Implied(format!("@{tag}({})", args.join(", "))),
             ..origin

@@ -171,42 +171,52 @@ impl<'a> TypeResolver<'a> {
                 let members = self.inline.get(*n).map_or(&[][..], Vec::as_slice);
                 self.resolve_struct(at, member, members, stack, depth)?
             }
-            SourceType::Named(name) => {
-                let Some(decl) = self.names.get(name.as_str()).copied() else {
-                    self.add_loss(
-                        at,
-                        member.range,
-                        format!("`{name}` is not declared in this file; it is read as `string`"),
-                    );
-                    return Some(ResolvedType::of(DataType::String));
-                };
-                match &decl.kind {
-                    DeclKind::Enum(values) => ResolvedType::of(DataType::Enum(values.clone())),
-                    DeclKind::Other(what) => {
-                        self.add_loss(
-                            at,
-                            member.range,
-                            format!("the field is left out: `{name}` is {what}"),
-                        );
-                        return None;
-                    }
-                    DeclKind::Alias(source_type) => {
-                        if !self.enter_type(&decl.name, member, stack) {
-                            return Some(ResolvedType::of(DataType::Unknown));
-                        }
-                        let resolved = self.resolve_type(at, member, source_type, stack, depth + 1);
-                        stack.pop();
-                        resolved?
-                    }
-                    DeclKind::Struct(members) => {
-                        if !self.enter_type(&decl.name, member, stack) {
-                            return Some(ResolvedType::of(DataType::Unknown));
-                        }
-                        let resolved = self.resolve_struct(at, member, members, stack, depth);
-                        stack.pop();
-                        resolved?
-                    }
+            SourceType::Named(name) => self.resolve_named(at, member, name, stack, depth)?,
+        })
+    }
+
+    /// Resolves a type by the name of its declaration.
+    fn resolve_named(
+        &mut self,
+        at: &str,
+        member: &StructMember,
+        name: &str,
+        stack: &mut Vec<&'a str>,
+        depth: usize,
+    ) -> Option<ResolvedType> {
+        let Some(decl) = self.names.get(name).copied() else {
+            self.add_loss(
+                at,
+                member.range,
+                format!("`{name}` is not declared in this file; it is read as `string`"),
+            );
+            return Some(ResolvedType::of(DataType::String));
+        };
+        Some(match &decl.kind {
+            DeclKind::Enum(values) => ResolvedType::of(DataType::Enum(values.clone())),
+            DeclKind::Other(what) => {
+                self.add_loss(
+                    at,
+                    member.range,
+                    format!("the field is left out: `{name}` is {what}"),
+                );
+                return None;
+            }
+            DeclKind::Alias(source_type) => {
+                if !self.enter_type(&decl.name, member, stack) {
+                    return Some(ResolvedType::of(DataType::Unknown));
                 }
+                let resolved = self.resolve_type(at, member, source_type, stack, depth + 1);
+                stack.pop();
+                resolved?
+            }
+            DeclKind::Struct(members) => {
+                if !self.enter_type(&decl.name, member, stack) {
+                    return Some(ResolvedType::of(DataType::Unknown));
+                }
+                let resolved = self.resolve_struct(at, member, members, stack, depth);
+                stack.pop();
+                resolved?
             }
         })
     }

@@ -97,13 +97,36 @@ impl<'f> SchemaReader<'_, 'f> {
         {
             contract.deprecated = Some(None);
         }
-        let required = self.required(&mut merged);
+        self.add_fields(&mut merged, &mut contract, at, ty.unwrap_or_default());
+        self.additional_properties(&mut merged, &mut contract);
+        rules::own_contract(self.reader, &merged, &mut contract);
+        for (key, at) in merged.unread() {
+            let message = match key {
+                "examples" | "example" => {
+                    "`examples` is dropped: examples of rows belong in features".to_owned()
+                }
+                _ => format!("contracts cannot express `{key}`; it is not checked"),
+            };
+            self.add_loss(at, key, message);
+        }
+        Some(contract)
+    }
+
+    /// Adds a field for each property, including those that only the schema's alternatives declare.
+    fn add_fields(
+        &mut self,
+        merged: &mut MergedSchema<'f>,
+        contract: &mut Contract,
+        at: SchemaRef<'f>,
+        from_alternatives: Vec<(String, DataType)>,
+    ) {
+        let required = self.required(merged);
         let ancestors = SchemaAncestors {
             layers: &merged.layers.clone(),
             outer: None,
         };
         let mut never_null: Vec<String> = Vec::new();
-        for (name, schemas) in self.properties(&mut merged) {
+        for (name, schemas) in self.properties(merged) {
             let field_name = text::field_name(name);
             if field_name.is_empty() || contract.field(&field_name).is_some() {
                 self.add_loss(
@@ -137,7 +160,7 @@ impl<'f> SchemaReader<'_, 'f> {
             contract.fields.push(draft.field);
             contract.rules.extend(draft.rules);
         }
-        for (name, ty) in ty.unwrap_or_default() {
+        for (name, ty) in from_alternatives {
             if contract.field(&name).is_none() {
                 contract.fields.push(Field::new(&name, ty));
             }
@@ -171,18 +194,6 @@ impl<'f> SchemaReader<'_, 'f> {
                 format!("optional properties that cannot be null in JSON can be null in the contract: {}{more}", never_null.join(", ")),
             );
         }
-        self.additional_properties(&mut merged, &mut contract);
-        rules::own_contract(self.reader, &merged, &mut contract);
-        for (key, at) in merged.unread() {
-            let message = match key {
-                "examples" | "example" => {
-                    "`examples` is dropped: examples of rows belong in features".to_owned()
-                }
-                _ => format!("contracts cannot express `{key}`; it is not checked"),
-            };
-            self.add_loss(at, key, message);
-        }
-        Some(contract)
     }
 
     /// Puts the title before the description, unless it only repeats the name.

@@ -87,7 +87,6 @@ impl<'f> SchemaReader<'_, 'f> {
         position: SchemaPosition<'_, 'f>,
     ) -> DataType {
         let properties = self.properties(merged);
-        let map_of = |value: DataType| DataType::Map(Box::new(DataType::String), Box::new(value));
         if position.depth >= self.depth {
             self.is_truncated = true;
             merged.mark_type_as_read();
@@ -142,6 +141,17 @@ impl<'f> SchemaReader<'_, 'f> {
             depth: position.depth + 1,
             ancestors: Some(&ancestors),
         };
+        let value = self.map_value_type(merged, at, position);
+        DataType::Map(Box::new(DataType::String), Box::new(value))
+    }
+
+    /// The type of the values of an object without named properties.
+    fn map_value_type(
+        &mut self,
+        merged: &mut MergedSchema<'f>,
+        at: SchemaRef<'f>,
+        position: SchemaPosition<'_, 'f>,
+    ) -> DataType {
         let closed = merged
             .read_all("unevaluatedProperties")
             .iter()
@@ -154,7 +164,7 @@ impl<'f> SchemaReader<'_, 'f> {
             .collect();
         if !others.is_empty() {
             let (value, _) = self.nested_type(&others, position);
-            return map_of(value);
+            return value;
         }
         if let Some((here, entries)) = merged
             .read_first("patternProperties")
@@ -172,7 +182,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 position.path,
                 "the patterns of the keys are not checked",
             );
-            return map_of(value);
+            return value;
         }
         let what = if closed {
             "the object has no properties"
@@ -184,7 +194,7 @@ impl<'f> SchemaReader<'_, 'f> {
             position.path.trim_end_matches(".*"),
             format!("{what}; it is read as `map<string, string>`"),
         );
-        map_of(DataType::String)
+        DataType::String
     }
 
     pub(super) fn array(

@@ -266,6 +266,10 @@ impl<'f> SchemaReader<'_, 'f> {
                 draft.field.rules.range = Some(range);
             }
         }
+        self.multiple_of(merged, draft, path);
+    }
+
+    fn multiple_of(&mut self, merged: &mut MergedSchema<'f>, draft: &mut FieldDraft, path: &str) {
         if merged.is_unread("multipleOf")
             && let Some(at) = merged.read_first("multipleOf")
         {

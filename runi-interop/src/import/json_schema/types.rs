@@ -65,28 +65,8 @@ impl<'f> SchemaReader<'_, 'f> {
             merged.mark_type_as_read();
             return (own, nullable);
         }
-        let mut ancestors = position.ancestors;
-        let mut nested = 0;
-        while let Some(outer) = ancestors {
-            nested += 1;
-            if outer.layers == merged.layers.as_slice() && !merged.layers.is_empty() {
-                self.add_loss(
-                    at,
-                    position.path,
-                    "the schema is recursive; it is read as `string`, which can hold JSON",
-                );
-                merged.mark_type_as_read();
-                return (DataType::String, true);
-            }
-            ancestors = outer.outer;
-        }
-        // Alternatives and items can contain each other many times without being equal to a schema around them.
-        if nested >= MAX_AROUND {
-            self.add_loss(
-                at,
-                position.path,
-                "alternatives and items are nested too deeply; they are read as `string`, which can hold JSON",
-            );
+        if let Some(message) = nesting_problem(merged, position) {
+            self.add_loss(at, position.path, message);
             merged.mark_type_as_read();
             return (DataType::String, true);
         }
@@ -154,13 +134,27 @@ impl<'f> SchemaReader<'_, 'f> {
                 );
                 DataType::String
             }
-            (["string"], None) => self.string(merged),
-            (["boolean"], None) => DataType::Boolean,
-            (["integer"], None) => integer(merged),
-            (["number"] | ["integer", "number"] | ["number", "integer"], None) => number(merged),
-            (["object"], None) => self.object(merged, at, position),
-            (["array"], None) => self.array(merged, at, position),
-            (several, None) => {
+            (kinds, None) => self.type_of_kinds(kinds, merged, at, position),
+        };
+        (ty, nullable)
+    }
+
+    /// The type for the values of the `type` keyword, without `null`.
+    fn type_of_kinds(
+        &mut self,
+        kinds: &[&str],
+        merged: &mut MergedSchema<'f>,
+        at: SchemaRef<'f>,
+        position: SchemaPosition<'_, 'f>,
+    ) -> DataType {
+        match kinds {
+            ["string"] => self.string(merged),
+            ["boolean"] => DataType::Boolean,
+            ["integer"] => integer(merged),
+            ["number"] | ["integer", "number"] | ["number", "integer"] => number(merged),
+            ["object"] => self.object(merged, at, position),
+            ["array"] => self.array(merged, at, position),
+            several => {
                 if !["object", "array", "string", "number", "boolean"]
                     .iter()
                     .all(|kind| several.contains(kind))
@@ -174,8 +168,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 }
                 DataType::Json
             }
-        };
-        (ty, nullable)
+        }
     }
 
     /// The types that all `type` keywords allow; `None` without such a keyword.
@@ -207,6 +200,26 @@ impl<'f> SchemaReader<'_, 'f> {
         }
         allowed
     }
+}
+
+/// Why the schema cannot be expanded at this position, if it is recursive or nested too deeply.
+fn nesting_problem<'f>(
+    merged: &MergedSchema<'f>,
+    position: SchemaPosition<'_, 'f>,
+) -> Option<&'static str> {
+    let mut ancestors = position.ancestors;
+    let mut nested = 0;
+    while let Some(outer) = ancestors {
+        nested += 1;
+        if outer.layers == merged.layers.as_slice() && !merged.layers.is_empty() {
+            return Some("the schema is recursive; it is read as `string`, which can hold JSON");
+        }
+        ancestors = outer.outer;
+    }
+    // Alternatives and items can contain each other many times without being equal to a schema around them.
+    (nested >= MAX_AROUND).then_some(
+                "alternatives and items are nested too deeply; they are read as `string`, which can hold JSON",
+)
 }
 
 const KINDS: [&str; 7] = [

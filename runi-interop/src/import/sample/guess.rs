@@ -146,14 +146,7 @@ fn guess_field(
         profile.values(nulls)
     };
     let missing = sample.rows.saturating_sub(values);
-    let mut remarks = vec![match (missing, values) {
-        (_, 0) => "no row has a value".to_owned(),
-        (0, _) => "every row has a value".to_owned(),
-        (missing, _) => format!(
-            "rows without a value: {missing} ({})",
-            percentage(missing, sample.rows)
-        ),
-    }];
+    let mut remarks = vec![presence_remark(values, sample.rows)];
     let (ty, type_remarks) = match &column.declared {
         Some(ty) => (
             declared.map_or_else(|| ty.clone(), |field| field.ty.clone()),
@@ -232,6 +225,18 @@ fn guess_field(
         field,
         remarks,
         is_unique,
+    }
+}
+
+/// Describes how many of the rows have a value.
+fn presence_remark(values: u64, rows: u64) -> String {
+    match (rows.saturating_sub(values), values) {
+        (_, 0) => "no row has a value".to_owned(),
+        (0, _) => "every row has a value".to_owned(),
+        (missing, _) => format!(
+            "rows without a value: {missing} ({})",
+            percentage(missing, rows)
+        ),
     }
 }
 

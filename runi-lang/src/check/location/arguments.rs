@@ -570,6 +570,12 @@ impl EndpointArguments<'_, '_> {
             self.check_partition(&location.format);
             self.check_database_mode(&location.format, mode);
         }
+        self.check_mode_arguments(mode);
+        mode
+    }
+
+    /// Reports arguments that only apply to other modes.
+    fn check_mode_arguments(&mut self, mode: SinkMode) {
         let own = [
             (
                 "delete",
@@ -597,7 +603,6 @@ impl EndpointArguments<'_, '_> {
                 );
             }
         }
-        mode
     }
 
     /// Reports what cannot be combined with `partition=`.

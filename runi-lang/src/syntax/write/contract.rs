@@ -67,78 +67,8 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
     }
     head.extend(drift_tag(drift));
 
-    let mut tail: Vec<String> = Vec::new();
-    for key in keys {
-        let mut args = list(at, &key.columns)?;
-        args.extend(key_args(at, key)?);
-        tail.push(tag(if key.primary { "key" } else { "unique" }, args));
-    }
-    for rule in rules {
-        tail.push(rule_tag(at, rule)?);
-    }
-    for Reference {
-        column,
-        contract,
-        target,
-        on_fail,
-    } in references
-    {
-        let there = value(at, &format!("{contract}.{target}"))?;
-        tail.push(tag(
-            "references",
-            [Some(value(at, column)?), Some(there), on_fail_arg(*on_fail)],
-        ));
-    }
-    if let Some(Freshness { within, column }) = freshness {
-        tail.push(tag(
-            "freshness",
-            [
-                Some(within.to_string()),
-                Some(format!("on={}", value(at, column)?)),
-            ],
-        ));
-    }
-    for Renamed { from, to, until } in renamed {
-        let to = format!("to={}", value(at, to)?);
-        tail.push(tag(
-            "renamed_from",
-            [
-                Some(value(at, from)?),
-                Some(to),
-                until.map(|until| format!("until={until}")),
-            ],
-        ));
-    }
-    if !reserved.is_empty() {
-        tail.push(tag("reserved", list(at, reserved)?));
-    }
-    for Accept {
-        rule,
-        on,
-        until,
-        because,
-        by,
-    } in accepted
-    {
-        let on = on
-            .as_ref()
-            .map(|on| Ok(format!("on={}", value(at, on)?)))
-            .transpose()?;
-        let (because, by) = (
-            format!("because={}", quoted(at, because)?),
-            format!("by={}", quoted(at, by)?),
-        );
-        tail.push(tag(
-            "accept",
-            [
-                Some(value(at, rule)?),
-                on,
-                Some(format!("until={until}")),
-                Some(because),
-                Some(by),
-            ],
-        ));
-    }
+    let mut tail = constraint_tags(at, keys, rules, references, freshness.as_ref())?;
+    tail.extend(evolution_tags(at, renamed, reserved, accepted)?);
 
     // Writing into a string cannot fail.
     let _ = writeln!(out, "Contract: {name}");
@@ -159,6 +89,100 @@ pub(super) fn write(out: &mut String, contract: &Contract) -> Result<(), Unwrita
     }
     out.push('\n');
     Ok(())
+}
+
+/// The tags below the fields that constrain rows.
+fn constraint_tags(
+    at: &str,
+    keys: &[Key],
+    rules: &[Rule],
+    references: &[Reference],
+    freshness: Option<&Freshness>,
+) -> Result<Vec<String>, UnwritablePart> {
+    let mut tags: Vec<String> = Vec::new();
+    for key in keys {
+        let mut args = list(at, &key.columns)?;
+        args.extend(key_args(at, key)?);
+        tags.push(tag(if key.primary { "key" } else { "unique" }, args));
+    }
+    for rule in rules {
+        tags.push(rule_tag(at, rule)?);
+    }
+    for Reference {
+        column,
+        contract,
+        target,
+        on_fail,
+    } in references
+    {
+        let there = value(at, &format!("{contract}.{target}"))?;
+        tags.push(tag(
+            "references",
+            [Some(value(at, column)?), Some(there), on_fail_arg(*on_fail)],
+        ));
+    }
+    if let Some(Freshness { within, column }) = freshness {
+        tags.push(tag(
+            "freshness",
+            [
+                Some(within.to_string()),
+                Some(format!("on={}", value(at, column)?)),
+            ],
+        ));
+    }
+    Ok(tags)
+}
+
+/// The tags below the fields that describe how the contract has evolved.
+fn evolution_tags(
+    at: &str,
+    renamed: &[Renamed],
+    reserved: &[String],
+    accepted: &[Accept],
+) -> Result<Vec<String>, UnwritablePart> {
+    let mut tags = Vec::new();
+    for Renamed { from, to, until } in renamed {
+        let to = format!("to={}", value(at, to)?);
+        tags.push(tag(
+            "renamed_from",
+            [
+                Some(value(at, from)?),
+                Some(to),
+                until.map(|until| format!("until={until}")),
+            ],
+        ));
+    }
+    if !reserved.is_empty() {
+        tags.push(tag("reserved", list(at, reserved)?));
+    }
+    for Accept {
+        rule,
+        on,
+        until,
+        because,
+        by,
+    } in accepted
+    {
+        let on = on
+            .as_ref()
+            .map(|on| Ok(format!("on={}", value(at, on)?)))
+            .transpose()?;
+        let (because, by) = (
+            format!("because={}", quoted(at, because)?),
+            format!("by={}", quoted(at, by)?),
+        );
+        tags.push(tag(
+            "accept",
+            [
+                Some(value(at, rule)?),
+                on,
+                Some(format!("until={until}")),
+                Some(because),
+                Some(by),
+            ],
+        ));
+    }
+    Ok(tags)
 }
 
 /// `@name`, or `@name(a, b)`.
