@@ -28,17 +28,35 @@ use runi_model::ir::{Condition, NodeId, Origin, Pipeline, RowsNode, SourceNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
+use std::borrow::Cow;
 use std::fmt;
 
-/// The error is a phrase that names what cannot be expressed, such as "the function `md5`".
-type EmitResult<T> = Result<T, String>;
+/// A construct that the target cannot express. It displays as a noun phrase, such as
+/// "the function `md5`".
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{construct}")]
+pub struct Unsupported {
+    construct: Cow<'static, str>,
+}
+
+impl Unsupported {
+    fn new(construct: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            construct: construct.into(),
+        }
+    }
+}
+
+type EmitResult<T> = Result<T, Unsupported>;
 
 /// Refuses the first case that applies.
 fn refuse(cases: &[(bool, &str)]) -> EmitResult<()> {
     cases
         .iter()
         .find(|(applies, _)| *applies)
-        .map_or(Ok(()), |(_, what)| Err((*what).to_owned()))
+        .map_or(Ok(()), |(_, what)| {
+            Err(Unsupported::new((*what).to_owned()))
+        })
 }
 
 /// Refuses a source that neither SQL nor Rust can express.
@@ -78,7 +96,7 @@ fn range_limit(
         text.parse::<f64>().is_ok() && text.bytes().all(|byte| b"+-.0123456789".contains(&byte));
     is_plain
         .then_some(text)
-        .ok_or_else(|| format!("the limit `{limit}`"))
+        .ok_or_else(|| Unsupported::new(format!("the limit `{limit}`")))
 }
 
 /// Something that the script lacks. If the code is that of an error, the script lacks the whole scenario.
@@ -190,7 +208,7 @@ fn key_variable(pipeline: &Pipeline) -> EmitResult<String> {
     let reference = pipeline
         .mask_key
         .as_deref()
-        .ok_or("a keyed mask without a `mask_key`")?;
+        .ok_or(Unsupported::new("a keyed mask without a `mask_key`"))?;
     let words = reference
         .trim_start_matches("secret://")
         .replace(|character: char| !character.is_ascii_alphanumeric(), "_");

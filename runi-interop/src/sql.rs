@@ -9,6 +9,27 @@ use sqlparser::dialect::{
 use sqlparser::parser::{Parser, ParserError};
 use std::any::TypeId;
 
+const DIALECT_NAMES: [&str; 8] = [
+    "generic",
+    "postgres",
+    "mysql",
+    "sqlite",
+    "snowflake",
+    "bigquery",
+    "duckdb",
+    "spark",
+];
+
+#[derive(Debug, thiserror::Error)]
+#[error("unknown dialect `{0}`{hint}; choose one of {names}", hint = suggestion(.0), names = DIALECT_NAMES.join(", "))]
+pub(crate) struct UnknownDialect(String);
+
+fn suggestion(name: &str) -> String {
+    nearest(name, DIALECT_NAMES)
+        .map(|near| format!(" (did you mean `{near}`?)"))
+        .unwrap_or_default()
+}
+
 /// Spark's grammar from `sqlparser`, with backslash escapes in strings, which Spark has by default
 /// (<https://spark.apache.org/docs/latest/sql-ref-literals.html#string-literal>).
 #[derive(Debug)]
@@ -92,17 +113,7 @@ impl DdlDialect {
     ///
     /// # Errors
     /// The name is unknown. The message lists all dialects.
-    pub(crate) fn parse(name: Option<&str>) -> Result<Self, String> {
-        const NAMES: [&str; 8] = [
-            "generic",
-            "postgres",
-            "mysql",
-            "sqlite",
-            "snowflake",
-            "bigquery",
-            "duckdb",
-            "spark",
-        ];
+    pub(crate) fn parse(name: Option<&str>) -> Result<Self, UnknownDialect> {
         let Some(name) = name else {
             return Ok(Self::Generic);
         };
@@ -115,15 +126,7 @@ impl DdlDialect {
             "bigquery" => Self::BigQuery,
             "duckdb" => Self::DuckDb,
             "spark" | "sparksql" | "databricks" => Self::Spark,
-            _ => {
-                let near = nearest(name, NAMES)
-                    .map(|near| format!(" (did you mean `{near}`?)"))
-                    .unwrap_or_default();
-                return Err(format!(
-                    "unknown dialect `{name}`{near}; choose one of {}",
-                    NAMES.join(", ")
-                ));
-            }
+            _ => return Err(UnknownDialect(name.to_owned())),
         })
     }
 

@@ -7,12 +7,19 @@ use lsp_types::{
     CodeAction, CodeActionKind, CodeActionParams, DocumentFormattingParams, MessageType, Range,
     RenameParams, TextDocumentPositionParams, TextEdit, Url, WorkspaceEdit,
 };
+use runi_lang::ide::RenameError;
 use runi_model::diagnostic::{Applicability, Edit};
 use std::collections::HashMap;
 
 pub(crate) const FIX_ALL: &str = "source.fixAll.runi";
 
-const NOT_OURS: &str = "this is not a contract or a feature of a workspace";
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RenameRequestError {
+    #[error("this is not a contract or a feature of a workspace")]
+    UnknownDocument,
+    #[error(transparent)]
+    Rename(#[from] RenameError),
+}
 
 fn workspace_edit(project: &EditorProject, edits: &[Edit]) -> WorkspaceEdit {
     let mut changes: HashMap<Url, Vec<TextEdit>> = HashMap::new();
@@ -42,8 +49,13 @@ impl LanguageServer {
         )
     }
 
-    pub(crate) fn prepare_rename(&self, at: &TextDocumentPositionParams) -> Result<Range, String> {
-        let (project, path) = self.file(&at.text_document.uri).ok_or(NOT_OURS)?;
+    pub(crate) fn prepare_rename(
+        &self,
+        at: &TextDocumentPositionParams,
+    ) -> Result<Range, RenameRequestError> {
+        let (project, path) = self
+            .file(&at.text_document.uri)
+            .ok_or(RenameRequestError::UnknownDocument)?;
         let lines = project.lines(&path);
         Ok(lines.range(
             project
@@ -52,10 +64,18 @@ impl LanguageServer {
         ))
     }
 
-    pub(crate) fn rename(&mut self, params: &RenameParams) -> Result<WorkspaceEdit, String> {
+    pub(crate) fn rename(
+        &mut self,
+        params: &RenameParams,
+    ) -> Result<WorkspaceEdit, RenameRequestError> {
         let at = &params.text_document_position;
-        let (key, path) = self.place(&at.text_document.uri).ok_or(NOT_OURS)?;
-        let project = self.projects.get_mut(&key).ok_or(NOT_OURS)?;
+        let (key, path) = self
+            .place(&at.text_document.uri)
+            .ok_or(RenameRequestError::UnknownDocument)?;
+        let project = self
+            .projects
+            .get_mut(&key)
+            .ok_or(RenameRequestError::UnknownDocument)?;
         let offset = project.lines(&path).offset(at.position);
         let renamed = project.analysis.rename(&path, offset, &params.new_name)?;
         let edit = workspace_edit(project, &renamed.edits);

@@ -1,6 +1,7 @@
 //! The loop of the server, and the beginning and the end of a session.
 
 use crate::commands::{self, RunningJobs};
+use crate::edits::RenameRequestError;
 use crate::project::EditorProject;
 use crate::{Host, Outcome, edits, transport};
 use lsp_server::{ErrorCode, Message, Notification, Request, RequestId, Response};
@@ -31,9 +32,9 @@ pub(crate) enum ServerEvent {
 /// Why a request has no result.
 pub(crate) struct RequestFailure(pub(crate) ErrorCode, pub(crate) String);
 
-impl From<String> for RequestFailure {
-    fn from(reason: String) -> Self {
-        Self(ErrorCode::RequestFailed, reason)
+impl From<RenameRequestError> for RequestFailure {
+    fn from(error: RenameRequestError) -> Self {
+        Self(ErrorCode::RequestFailed, error.to_string())
     }
 }
 

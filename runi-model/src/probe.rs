@@ -96,20 +96,33 @@ pub struct Difference {
     pub allowed: bool,
 }
 
+/// Why existing data could not be examined.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message} ({code})")]
+pub struct ProbeError {
+    /// The code of the runtime error, such as `E0801`.
+    pub code: &'static str,
+    /// Contains no sensitive values.
+    pub message: String,
+}
+
 /// Answers questions about existing data. The engine implements it for comparisons.
 ///
-/// Errors are sentences that end with a code. They are shown with the answers and do not stop a comparison.
+/// Errors are shown with the results and do not stop a comparison.
 pub trait DataProbe {
     /// Answers all questions about one source, in their order. An answer is `None` when the contract does not have the rule.
     ///
     /// # Errors
     /// When a file is missing or unreadable, or a rule does not compile.
-    fn ask(&self, probe: &Probe<'_>, questions: &[Question])
-    -> Result<Vec<Option<Answer>>, String>;
+    fn ask(
+        &self,
+        probe: &Probe<'_>,
+        questions: &[Question],
+    ) -> Result<Vec<Option<Answer>>, ProbeError>;
 
     /// Compares the columns of a source with its contract, without reading rows.
     ///
     /// # Errors
     /// When a file is missing or has another format.
-    fn differences(&self, probe: &Probe<'_>) -> Result<Vec<Difference>, String>;
+    fn differences(&self, probe: &Probe<'_>) -> Result<Vec<Difference>, ProbeError>;
 }

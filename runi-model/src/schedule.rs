@@ -8,6 +8,17 @@ use croner::parser::{CronParser, FixedTimeRule, Seconds};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// Why a cron pattern is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CronPatternError {
+    #[error("it needs 5 fields, and has {fields}")]
+    FieldCount { fields: usize },
+    #[error("`{field}` is not valid for {unit}")]
+    InvalidField { field: String, unit: &'static str },
+    #[error("the names are `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`")]
+    UnknownAlias,
+}
+
 /// `@schedule(…)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
@@ -119,10 +130,10 @@ pub struct Times {
 impl Times {
     /// # Errors
     /// What is wrong with the pattern, as a phrase.
-    pub fn new(pattern: &str, zone: Tz) -> Result<Self, String> {
+    pub fn new(pattern: &str, zone: Tz) -> Result<Self, CronPatternError> {
         let fields = pattern.split_whitespace().count();
         if fields != 5 && !(fields == 1 && pattern.trim_start().starts_with('@')) {
-            return Err(format!("it needs 5 fields, and has {fields}"));
+            return Err(CronPatternError::FieldCount { fields });
         }
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
@@ -140,14 +151,14 @@ impl Times {
                 .enumerate()
                 .find(is_wrong)
                 .filter(|_| fields > 1)?;
-            Some(format!("`{field}` is not valid for {}", FIELDS.get(at)?))
-        };
-        // The library does not say which field is wrong.
-        let explain = |_: CronError| {
-            wrong_field().unwrap_or_else(|| {
-                "the names are `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`".to_owned()
+            Some(CronPatternError::InvalidField {
+                field: field.to_owned(),
+                unit: FIELDS.get(at)?,
             })
         };
+        // The library does not say which field is wrong.
+        let explain =
+            |_: CronError| wrong_field().unwrap_or_else(|| CronPatternError::UnknownAlias);
         Ok(Self {
             cron: parse(pattern).map_err(explain)?,
             zone,

@@ -1,6 +1,7 @@
 //! A test that is ready to run: a pipeline, the rows that it reads, and what it must write.
 
 use crate::capture::{CaptureError, TestInputs, capture};
+use crate::error::TestError;
 use crate::pipelines::contract_of;
 use crate::properties::{self, DeclaredIntent, Settings};
 use crate::report::Outcome;
@@ -36,10 +37,8 @@ impl TestCase {
     pub fn run(&self, pipeline: &Pipeline) -> Outcome {
         let captured = || {
             capture(pipeline, &self.inputs).map_err(|error| match error {
-                CaptureError::Run { .. } if self.is_synthetic() => {
-                    format!("{error} ({})", synthetic::HELP)
-                }
-                _ => error.to_string(),
+                CaptureError::Run { .. } if self.is_synthetic() => TestError::SyntheticRun(error),
+                _ => error.into(),
             })
         };
         let outcome = match &self.expected {
@@ -67,7 +66,7 @@ impl TestCase {
                 properties::check(pipeline, intent, *settings)
             }
         };
-        outcome.unwrap_or_else(|message| Outcome::Broken { message })
+        outcome.unwrap_or_else(Outcome::from)
     }
 
     /// As [`Self::run`], but generated rows and the cells that an example omits follow the contracts of the mutant, as they would after an
@@ -101,9 +100,9 @@ impl TestCase {
                     &contracts.iter().map(mutated).collect::<Vec<_>>(),
                 ) {
                     Ok(generated) => golden::case(mutant, golden, Some(generated), root),
-                    Err(SynthError::Engine(error)) => Err(format!("{}: {error}", error.code())),
+                    Err(SynthError::Engine(error)) => Err(TestError::SyntheticEngine(error)),
                     Err(SynthError::Contract(problem)) => {
-                        Err(format!("{}: {}", problem.code, problem.message))
+                        Err(TestError::SyntheticContract(problem))
                     }
                 }
             }
@@ -111,10 +110,7 @@ impl TestCase {
                 return self.run(mutant);
             }
         };
-        case.map_or_else(
-            |message| Outcome::Broken { message },
-            |case| case.run(mutant),
-        )
+        case.map_or_else(Outcome::from, |case| case.run(mutant))
     }
 
     fn is_synthetic(&self) -> bool {

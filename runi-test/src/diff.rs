@@ -4,6 +4,7 @@ mod align;
 
 pub use crate::golden::GoldenProblem;
 
+use crate::error::TestError;
 use crate::table::{TestRow, TestTable, texts};
 use align::{ApproximateColumn, ApproximateValue, ComparedTables, RowPairs};
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
@@ -15,6 +16,9 @@ use runi_model::ir::GoldenMode;
 use serde_json::Value;
 use std::cmp::Reverse;
 use std::fmt;
+
+/// The text of a cell that is not a value of its column's type.
+pub(crate) struct UnparsedCell(pub(crate) String);
 
 /// How many values of a new column are shown.
 const SAMPLES: usize = 3;
@@ -159,7 +163,7 @@ pub fn compare(
     expected: &TestTable,
     schema: &SchemaRef,
     actual: &[RecordBatch],
-) -> Result<TableDiff, String> {
+) -> Result<TableDiff, TestError> {
     compare_in_mode(
         expected,
         schema,
@@ -177,7 +181,7 @@ pub(crate) fn compare_in_mode(
     actual: &[RecordBatch],
     scope: ComparedColumns,
     mode: &GoldenMode,
-) -> Result<TableDiff, String> {
+) -> Result<TableDiff, TestError> {
     let mut diff = TableDiff::default();
     let tables = tables(expected, schema, actual, mode, &mut diff)?;
     if scope == ComparedColumns::All {
@@ -327,7 +331,7 @@ fn tables(
     actual: &[RecordBatch],
     mode: &GoldenMode,
     diff: &mut TableDiff,
-) -> Result<ComparedTables, String> {
+) -> Result<ComparedTables, TestError> {
     let mut tables = ComparedTables {
         expected: vec![TestRow::new(); expected.rows.len()],
         actual: vec![TestRow::new(); actual.iter().map(RecordBatch::num_rows).sum()],
@@ -355,7 +359,7 @@ fn tables(
         {
             match cell {
                 Ok(cell) => row.push(cell),
-                Err(text) => {
+                Err(UnparsedCell(text)) => {
                     let ty = from_arrow(ty).map_or_else(|| ty.to_string(), |ty| ty.to_string());
                     diff.unreadable.push(InvalidCell {
                         row: number + 1,
@@ -377,8 +381,7 @@ fn tables(
         }
         let mut of_column = None;
         if let Some(&tolerance) = mode.tolerances.get(name)
-            && let Some((values, _)) =
-                plain::values(ty, texts).map_err(|error| error.to_string())?
+            && let Some((values, _)) = plain::values(ty, texts)?
         {
             let actual = actual
                 .iter()
@@ -413,7 +416,7 @@ fn tables(
     Ok(tables)
 }
 
-fn measures(column: &ArrayRef) -> Result<Vec<Option<ApproximateValue>>, String> {
+fn measures(column: &ArrayRef) -> Result<Vec<Option<ApproximateValue>>, TestError> {
     let (DataType::Timestamp(unit, _) | DataType::Time64(unit)) = column.data_type() else {
         let number = |text: Option<String>| {
             text?
@@ -430,8 +433,7 @@ fn measures(column: &ArrayRef) -> Result<Vec<Option<ApproximateValue>>, String> 
         TimeUnit::Microsecond => 1_000,
         TimeUnit::Nanosecond => 1,
     };
-    let ticks =
-        arrow::compute::cast(column, &DataType::Int64).map_err(|error| error.to_string())?;
+    let ticks = arrow::compute::cast(column, &DataType::Int64)?;
     Ok(ticks
         .as_primitive::<Int64Type>()
         .iter()
@@ -443,10 +445,8 @@ fn measures(column: &ArrayRef) -> Result<Vec<Option<ApproximateValue>>, String> 
 pub(crate) fn canonical_texts(
     texts: &[Option<&str>],
     ty: &DataType,
-) -> Result<Vec<Result<Option<String>, String>>, String> {
-    let Some((values, failures)) =
-        plain::values(ty, texts.iter().copied()).map_err(|error| error.to_string())?
-    else {
+) -> Result<Vec<Result<Option<String>, UnparsedCell>>, TestError> {
+    let Some((values, failures)) = plain::values(ty, texts.iter().copied())? else {
         return Ok(texts
             .iter()
             .map(|text| Ok(text.map(str::to_owned)))
@@ -466,7 +466,7 @@ pub(crate) fn canonical_texts(
                 && value.as_deref().is_some_and(|value| value.ends_with("inf"))
                 && text.is_some_and(has_digit);
             match text {
-                Some(text) if failed || overflows => Err((*text).to_owned()),
+                Some(text) if failed || overflows => Err(UnparsedCell((*text).to_owned())),
                 _ => Ok(value),
             }
         });
@@ -474,7 +474,7 @@ pub(crate) fn canonical_texts(
 }
 
 /// One text per value. Equal values have equal texts.
-fn canonical(column: &ArrayRef) -> Result<Vec<Option<String>>, String> {
+fn canonical(column: &ArrayRef) -> Result<Vec<Option<String>>, TestError> {
     let texts = texts(column)?;
     Ok(match column.data_type() {
         // Rounded, because the last bits of a sum depend on the order of its terms.

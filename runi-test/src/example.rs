@@ -3,6 +3,7 @@
 use crate::capture::{CapturedRun, TestInputs, cell_texts};
 use crate::case::{TestCase, TestExpectation};
 use crate::diff::{ComparedColumns, TableDiff, compare, compare_in_mode};
+use crate::error::TestError;
 use crate::fill::{ExampleSource, fill};
 use crate::report::Outcome;
 use crate::table::TestTable;
@@ -34,7 +35,7 @@ const ROWS_CONTRACT: &str = "ExampleRows";
 pub(crate) fn scenario_case(
     pipeline: &Pipeline,
     example: &ExamplesBlock,
-) -> Result<TestCase, String> {
+) -> Result<TestCase, TestError> {
     let (mut names, mut sources) = (Vec::new(), Vec::new());
     for (node, source) in pipeline.sources() {
         names.push(node.name.as_str());
@@ -55,7 +56,7 @@ pub(crate) fn step_case(
     example: &ExamplesBlock,
     lookup: &dyn WorkspaceLookup,
     engine: &dyn SqlEngine,
-) -> Result<TestCase, String> {
+) -> Result<TestCase, TestError> {
     let (args, inputs) = step_inputs(step, example, lookup)?;
     let feature = feature_with_step(step, example, args, &inputs);
     let lookup = LookupWithInputs {
@@ -72,10 +73,9 @@ pub(crate) fn step_case(
         let errors: Vec<String> = errors
             .map(|error| format!("{}: {}", error.code, error.message))
             .collect();
-        return Err(format!(
-            "the step has errors with these columns and arguments: {}",
-            errors.join("; ")
-        ));
+        return Err(TestError::InvalidStep {
+            errors: errors.join("; "),
+        });
     };
     let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
     let mut sources: Vec<ExampleSource<'_>> = inputs
@@ -94,13 +94,12 @@ fn case_with_rows(
     example: &ExamplesBlock,
     names: &[&str],
     sources: &mut [ExampleSource<'_>],
-) -> Result<TestCase, String> {
+) -> Result<TestCase, TestError> {
     fill(sources)?;
-    let mut inputs = TestInputs::temporary().map_err(|error| error.to_string())?;
+    let mut inputs = TestInputs::temporary()?;
     for (name, source) in names.iter().zip(sources) {
         let file = format!("{name}.csv");
-        std::fs::write(inputs.root.join(&file), source.table.to_input())
-            .map_err(|error| error.to_string())?;
+        std::fs::write(inputs.root.join(&file), source.table.to_input())?;
         inputs.locations.insert(
             (*name).to_owned(),
             Location::new(file, TestTable::input_format()),
@@ -178,7 +177,7 @@ fn step_inputs(
     step: &StepDef,
     example: &ExamplesBlock,
     lookup: &dyn WorkspaceLookup,
-) -> Result<(TagArgs, Vec<StepInput>), String> {
+) -> Result<(TagArgs, Vec<StepInput>), TestError> {
     let params: Vec<_> = table_parameters(step).collect();
     if params.is_empty() {
         let rows = example.input.first().map(to_table).unwrap_or_default();
@@ -193,12 +192,13 @@ fn step_inputs(
     for (param, contract) in &params {
         let known = lookup
             .contract(contract)
-            .ok_or_else(|| format!("unknown contract `{contract}`"))?;
+            .ok_or_else(|| TestError::UnknownContract {
+                contract: contract.to_string(),
+            })?;
         let table = input_table(example, &param.value, params.len() == 1).ok_or_else(|| {
-            format!(
-                "the example has no rows for `{0}`: add them under `Given {0}`",
-                param.value
-            )
+            TestError::MissingTable {
+                parameter: param.value.clone(),
+            }
         })?;
         // The rows of an example are made up, so they are not sensitive.
         let mut contract = Contract {
@@ -226,16 +226,16 @@ fn step_inputs(
     let mut names = example.input.iter().filter_map(|table| table.name.as_ref());
     if let Some(unknown) = names.find(|name| inputs.iter().all(|input| input.name != name.value)) {
         let known = quoted(params.iter().map(|(param, _)| &param.value));
-        return Err(format!(
-            "the step has no table parameter `{}`; it has {known}",
-            unknown.value
-        ));
+        return Err(TestError::UnknownTableParameter {
+            name: unknown.value.clone(),
+            known,
+        });
     }
     Ok((args, inputs))
 }
 
 /// Compares each expected table with its sink. A table needs no name if there is only one sink.
-pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<Outcome, String> {
+pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<Outcome, TestError> {
     let sinks: Vec<&str> = captured
         .sinks
         .keys()
@@ -249,15 +249,17 @@ pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<O
             (Some(name), _) => name.value.as_str(),
             (None, [only]) => only,
             (None, _) => {
-                return Err(
-                    "there is more than one sink: write `Then <sink>` above each table".to_owned(),
-                );
+                return Err(TestError::AmbiguousSink);
             }
         };
-        let (schema, batches) = captured
-            .sinks
-            .get(name)
-            .ok_or_else(|| format!("unknown sink `{name}`; the sinks are {}", sinks.join(", ")))?;
+        let (schema, batches) =
+            captured
+                .sinks
+                .get(name)
+                .ok_or_else(|| TestError::UnknownExampleSink {
+                    name: name.to_owned(),
+                    sinks: sinks.join(", "),
+                })?;
         let expected = to_table(expected);
         let diff = if captured.quarantines.contains(name) {
             let (schema, batches) = quarantine_table(batches, &expected)?;
@@ -312,7 +314,7 @@ const REASONS: &[(&str, &str)] = &[
 fn quarantine_table(
     batches: &[RecordBatch],
     expected: &TestTable,
-) -> Result<(SchemaRef, Vec<RecordBatch>), String> {
+) -> Result<(SchemaRef, Vec<RecordBatch>), TestError> {
     let mut rows: Vec<Vec<(String, Option<String>)>> = Vec::new();
     for batch in batches {
         for row in 0..batch.num_rows() {
@@ -356,8 +358,7 @@ fn quarantine_table(
         Arc::new(rows.iter().map(cell).collect::<StringArray>()) as ArrayRef
     });
     let options = arrow::array::RecordBatchOptions::new().with_row_count(Some(rows.len()));
-    let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), arrays.collect(), &options)
-        .map_err(|error| error.to_string())?;
+    let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), arrays.collect(), &options)?;
     Ok((schema, vec![batch]))
 }
 
@@ -376,7 +377,7 @@ fn column_arguments(
     step: &StepDef,
     example: &ExamplesBlock,
     rows: &TestTable,
-) -> Result<(TagArgs, BTreeMap<String, DataType>), String> {
+) -> Result<(TagArgs, BTreeMap<String, DataType>), TestError> {
     let mut args = example.args.clone();
     let mut columns = BTreeMap::new();
     for param in &step.params {
@@ -390,10 +391,10 @@ fn column_arguments(
             None => match rows.columns.as_slice() {
                 [only] => only.clone(),
                 _ => {
-                    return Err(format!(
-                        "set the column parameter `{name}`: `Examples: {} with {name}=…`",
-                        example.title.value
-                    ));
+                    return Err(TestError::MissingColumnParameter {
+                        name: name.clone(),
+                        title: example.title.value.clone(),
+                    });
                 }
             },
         };

@@ -12,6 +12,7 @@ pub use update::Updates;
 use crate::capture::{CapturedRun, TestInputs};
 use crate::case::{TestCase, TestExpectation};
 use crate::diff::{ComparedColumns, TableDiff, canonical_texts, compare_in_mode};
+use crate::error::TestError;
 use crate::report::{Outcome, row_text};
 use crate::synthetic::ExpectedRejections;
 use crate::table::{TableError, TestRow, TestTable, extension};
@@ -36,7 +37,7 @@ pub(crate) fn case(
     golden: &GoldenNode,
     generated: Option<(TestInputs, ExpectedRejections)>,
     root: &Path,
-) -> Result<TestCase, String> {
+) -> Result<TestCase, TestError> {
     let (mut inputs, planned) =
         generated.unwrap_or_else(|| (TestInputs::in_workspace(root), ExpectedRejections::new()));
     for (view, path) in &golden.inputs {
@@ -72,7 +73,7 @@ pub(crate) fn judge(
     golden: &GoldenNode,
     captured: &CapturedRun,
     root: &Path,
-) -> Result<Outcome, String> {
+) -> Result<Outcome, TestError> {
     let GoldenOutput {
         rows,
         mut key,
@@ -83,10 +84,10 @@ pub(crate) fn judge(
     if !golden.mode.key.is_empty()
         && let Some((_, cells)) = repeated_key(&actual()?, &schema, &key)?
     {
-        return Err(format!(
-            "{}: `{}` has several rows with the key {cells}; correct the scenario or `key=`",
-            REPEATED_KEY.id, golden.sink
-        ));
+        return Err(TestError::DuplicateKey {
+            sink: golden.sink.clone(),
+            cells,
+        });
     }
     let (expected, lines, problem) = read_expected(golden, root, &batches[0])?;
     // The first columns of the quarantine are the same in most rows, so they do not tell the reader which row has changed.
@@ -144,7 +145,7 @@ fn read_expected(
     golden: &GoldenNode,
     root: &Path,
     actual: &RecordBatch,
-) -> Result<(TestTable, Vec<usize>, Option<GoldenProblem>), String> {
+) -> Result<(TestTable, Vec<usize>, Option<GoldenProblem>), TestError> {
     let (schema, path) = (actual.schema(), golden.output.as_str());
     let (mut expected, lines, mut problem) = match TestTable::read(root, path, &schema) {
         Ok((expected, lines)) => (expected, lines, None),
@@ -171,12 +172,9 @@ fn read_expected(
             )),
         ),
         Err(error @ TableError::Io { .. }) => {
-            return Err(format!(
-                "{}: {error}; remove the file or choose another `output=`, and run `runi test --update`",
-                UNREADABLE.id
-            ));
+            return Err(TestError::UnreadableGolden { error });
         }
-        Err(error) => return Err(format!("{}: {error}", UNREADABLE.id)),
+        Err(error) => return Err(TestError::InvalidGolden(error)),
     };
     if expected.columns.is_empty() && expected.rows.is_empty() {
         // A JSON file without rows has no column names, but a CSV file has.
@@ -263,7 +261,7 @@ fn repeated_key(
     table: &TestTable,
     schema: &SchemaRef,
     key: &[String],
-) -> Result<Option<(usize, String)>, String> {
+) -> Result<Option<(usize, String)>, TestError> {
     let mut keys = vec![TestRow::new(); if key.is_empty() { 0 } else { table.rows.len() }];
     for name in key {
         let (Some(at), Ok(field)) = (table.position(name), schema.field_with_name(name)) else {
@@ -273,7 +271,7 @@ fn repeated_key(
         canonical_texts(&texts, field.data_type())?
             .into_iter()
             .zip(&mut keys)
-            .for_each(|(cell, key)| key.push(cell.unwrap_or_else(Some)));
+            .for_each(|(cell, key)| key.push(cell.unwrap_or_else(|unparsed| Some(unparsed.0))));
     }
     let mut seen = HashSet::new();
     Ok(keys
@@ -295,7 +293,7 @@ fn is_utf8(file: &Path) -> bool {
 }
 
 /// How the input of a golden is read: by its extension. A file in the format of the source is read with its settings.
-fn location(path: &str, declared: Option<&Location>) -> Result<Location, String> {
+fn location(path: &str, declared: Option<&Location>) -> Result<Location, TestError> {
     // The name of a file does not tell that it has fixed widths, or the format of a plugin.
     if let Some(declared) = declared.filter(|declared| {
         matches!(declared.format, Format::FixedWidth(_) | Format::Plugin(_))
@@ -307,10 +305,8 @@ fn location(path: &str, declared: Option<&Location>) -> Result<Location, String>
             ..declared.clone()
         });
     }
-    let mut found = Location::from_path(path).ok_or_else(|| {
-        format!(
-            "`{path}`: the input of a golden must be a .csv, .tsv, .jsonl, .parquet or .arrow file"
-        )
+    let mut found = Location::from_path(path).ok_or_else(|| TestError::UnsupportedInput {
+        path: path.to_owned(),
     })?;
     if let (
         Format::Csv(csv),

@@ -7,6 +7,7 @@ pub mod capture;
 pub mod case;
 pub mod coverage;
 pub mod diff;
+mod error;
 mod example;
 pub mod fill;
 pub mod fingerprint;
@@ -27,4 +28,5 @@ pub mod table;
 pub mod view;
 pub mod watch;
 
+pub use error::TestError;
 pub use golden::Updates;

@@ -2,6 +2,7 @@
 
 use crate::capture::TestInputs;
 use crate::case::{TestCase, TestExpectation};
+use crate::error::TestError;
 use crate::properties::{DeclaredIntent, Settings};
 use crate::report::{Outcome, TestResult};
 use crate::runs::Repeat;
@@ -245,7 +246,7 @@ impl<'a> Suite<'a> {
     ///
     /// # Errors
     /// The message says why the test cannot run.
-    pub fn case(&self, test: &Test<'_>) -> Result<TestCase, String> {
+    pub fn case(&self, test: &Test<'_>) -> Result<TestCase, TestError> {
         match &test.definition {
             Definition::Golden(pipeline, golden) => {
                 let generated = pipeline
@@ -273,7 +274,7 @@ impl<'a> Suite<'a> {
             ),
             Definition::Properties(pipeline, settings) => Ok(TestCase {
                 pipeline: (*pipeline).clone(),
-                inputs: TestInputs::temporary().map_err(|error| error.to_string())?,
+                inputs: TestInputs::temporary()?,
                 expected: TestExpectation::Properties(
                     DeclaredIntent::of(self, pipeline),
                     *settings,

@@ -2,6 +2,7 @@
 
 use crate::capture::{CapturedRun, INVALID, TestInputs};
 use crate::diff::compare;
+use crate::error::TestError;
 use crate::report::{Outcome, QuarantinedRow};
 use crate::rules::compile_rules;
 use crate::synth::{Generator, Options, SynthError, SyntheticViolation, Violations};
@@ -49,8 +50,9 @@ pub(crate) fn inputs(
     pipeline: &Pipeline,
     synthetic: &SyntheticNode,
     workspace: &Workspace,
-) -> Result<(TestInputs, ExpectedRejections), String> {
-    generate(pipeline, synthetic, &workspace.contracts()).map_err(|error| shown(error, workspace))
+) -> Result<(TestInputs, ExpectedRejections), TestError> {
+    generate(pipeline, synthetic, &workspace.contracts())
+        .map_err(|error| locate_error(error, workspace))
 }
 
 /// As [`inputs`], from these contracts.
@@ -91,12 +93,12 @@ pub(crate) fn obstacle(pipeline: &Pipeline, workspace: &Workspace) -> Option<Str
             .and_then(|rows| rows.batch(0..1))
             .err()
     });
-    error.map(|error| shown(error, workspace))
+    error.map(|error| locate_error(error, workspace))
 }
 
-fn shown(error: SynthError, workspace: &Workspace) -> String {
+fn locate_error(error: SynthError, workspace: &Workspace) -> TestError {
     match error {
-        SynthError::Engine(error) => format!("{}: {error}", error.code()),
+        SynthError::Engine(error) => TestError::SyntheticEngine(error),
         SynthError::Contract(problem) => {
             let problem = workspace.resolve(*problem);
             let (path, text) = (
@@ -106,10 +108,12 @@ fn shown(error: SynthError, workspace: &Workspace) -> String {
             let line = problem.place.text_range().map_or(1, |range| {
                 LineIndex::new(&text).position(range.start()).line
             });
-            format!(
-                "{}: `{path}:{line}`: {}; `runi synth` shows the details",
-                problem.code, problem.message
-            )
+            TestError::UnsatisfiableContract {
+                code: problem.code.clone(),
+                path: path.clone(),
+                line,
+                message: problem.message.clone(),
+            }
         }
     }
 }
@@ -262,7 +266,7 @@ fn most_rows(
 pub(crate) fn judge(
     rejected: &ExpectedRejections,
     captured: &CapturedRun,
-) -> Result<Outcome, String> {
+) -> Result<Outcome, TestError> {
     let all = rejected.iter().flat_map(|(source, violations)| {
         violations.iter().map(move |violation| (source, violation))
     });
@@ -295,8 +299,7 @@ pub(crate) fn judge(
                 found.iter().map(|row| row.rules.join("; ")),
             )),
         ),
-    ])
-    .map_err(|error| error.to_string())?;
+    ])?;
     let diff = compare(&expected, &actual.schema(), &[actual])?;
     if !diff.is_empty() {
         return Ok(Outcome::Failed {

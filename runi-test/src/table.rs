@@ -1,5 +1,6 @@
 //! Tables of text: the rows of examples and goldens.
 
+use crate::error::TestError;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
 use runi_engine::json::{has_json, is_json};
@@ -351,7 +352,7 @@ impl TestTable {
     ///
     /// # Errors
     /// A value cannot be converted.
-    pub fn from_batches(schema: &SchemaRef, batches: &[RecordBatch]) -> Result<Self, String> {
+    pub fn from_batches(schema: &SchemaRef, batches: &[RecordBatch]) -> Result<Self, TestError> {
         let mut table = Self::default();
         for field in schema.fields() {
             table.columns.push(field.name().clone());
@@ -390,12 +391,11 @@ pub(crate) fn extension(path: &str) -> Option<&str> {
 }
 
 /// Every value of a column as text; nested values as JSON.
-pub(crate) fn texts(column: &ArrayRef) -> Result<TestRow, String> {
+pub(crate) fn texts(column: &ArrayRef) -> Result<TestRow, TestError> {
     plain::texts(column).or_else(|_| {
         // Types that Runi does not have, such as durations, use Arrow's format.
         let options = arrow::util::display::FormatOptions::default();
-        let formatter = arrow::util::display::ArrayFormatter::try_new(column, &options)
-            .map_err(|error| error.to_string())?;
+        let formatter = arrow::util::display::ArrayFormatter::try_new(column, &options)?;
         Ok((0..column.len())
             .map(|row| (!column.is_null(row)).then(|| formatter.value(row).to_string()))
             .collect())

@@ -15,6 +15,13 @@ use std::fmt;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, OnceLock};
 
+/// The name of a tree entry that is not safe to use as a path component.
+#[derive(Debug, Clone)]
+pub(super) struct InvalidEntryName {
+    /// The name with its special characters escaped, for messages.
+    pub(super) escaped: String,
+}
+
 /// The maximum number of entries per walk, because a few small objects can describe a tree with billions of files.
 pub(super) const MAX_ENTRIES: usize = 1_000_000;
 
@@ -130,18 +137,18 @@ pub(super) struct DirSummary {
 ///
 /// Invalid names are those that are unsafe on another system or in a terminal: `.`, `..`, `.git`, and names with slashes, backslashes,
 /// control characters or invalid UTF-8.
-pub(super) fn valid_name(name: &[u8]) -> Result<&str, String> {
-    let escaped = || {
-        String::from_utf8_lossy(name)
+pub(super) fn valid_name(name: &[u8]) -> Result<&str, InvalidEntryName> {
+    let invalid = || InvalidEntryName {
+        escaped: String::from_utf8_lossy(name)
             .chars()
             .flat_map(char::escape_default)
-            .collect::<String>()
+            .collect(),
     };
-    let text = std::str::from_utf8(name).map_err(|_| escaped())?;
+    let text = std::str::from_utf8(name).map_err(|_| invalid())?;
     let is_reserved =
         text.is_empty() || text == "." || text == ".." || text.eq_ignore_ascii_case(".git");
     if is_reserved || text.contains(['/', '\\']) || text.chars().any(char::is_control) {
-        Err(escaped())
+        Err(invalid())
     } else {
         Ok(text)
     }

@@ -1,7 +1,7 @@
 //! Reads and compares tree objects as bytes. Two versions of a large directory share nearly all entries, so common bytes are skipped before
 //! anything is decoded.
 
-use super::dir::{DirRef, DirSummary, TreeEntry, valid_name};
+use super::dir::{DirRef, DirSummary, InvalidEntryName, TreeEntry, valid_name};
 use super::error::GitError;
 use gix::objs::TreeRefIter;
 use gix::objs::tree::{EntryKind, EntryRef, name_order};
@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 
 /// An entry that differs. An invalid name is an `Err` with the escaped name.
 pub(super) struct EntryDiff {
-    pub(super) name: Result<Box<str>, String>,
+    pub(super) name: Result<Box<str>, InvalidEntryName>,
     /// The old and the new entry.
     pub(super) entries: [Option<TreeEntry>; 2],
 }

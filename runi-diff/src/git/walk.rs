@@ -277,7 +277,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
         for EntryDiff { name, entries } in &differences {
             match name {
                 Ok(name) => self.entry(sides, same_rules, &join(path, name), entries, depth)?,
-                Err(escaped) => self.invalid_name(&join(path, escaped), entries),
+                Err(name) => self.invalid_name(&join(path, &name.escaped), entries),
             }
             if self.is_stopped {
                 break;

@@ -8,7 +8,7 @@ mod postgres;
 pub use duckdb::DuckDb;
 pub use postgres::Postgres;
 
-use crate::EmitResult;
+use crate::{EmitResult, Unsupported};
 use runi_model::ir::Location;
 use runi_model::types::{DataType, TimeUnit};
 
@@ -97,7 +97,7 @@ fn standard_type(ty: &DataType) -> EmitResult<String> {
         DataType::Timestamp {
             zone: Some(zone), ..
         } if ["UTC", "utc", "Z", "+00:00"].contains(&zone.as_str()) => "timestamptz",
-        _ => return Err(format!("the type `{ty}`")),
+        _ => return Err(Unsupported::new(format!("the type `{ty}`"))),
     }
     .to_owned())
 }

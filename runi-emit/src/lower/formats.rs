@@ -1,10 +1,10 @@
 //! The formats of `@format`, as in `runi-engine/src/rules/format.rs`.
 
 use super::cells::from_text;
-use crate::EmitResult;
 use crate::dialect::Dialect;
 use crate::quote::texts;
 use crate::translate::matches;
+use crate::{EmitResult, Unsupported};
 use runi_engine::rules::{COUNTRIES, CURRENCIES};
 use runi_model::types::DataType;
 
@@ -80,6 +80,6 @@ pub(super) fn has_format(dialect: &dyn Dialect, text: &str, format: &str) -> Emi
                 r"{NUMBER}(\.{NUMBER}){{2}}(-{label}(\.{label})*)?(\+{word}(\.{word})*)?"
             ))
         }
-        _ => Err(format!("`@format({format})`")),
+        _ => Err(Unsupported::new(format!("`@format({format})`"))),
     }
 }

@@ -2,9 +2,9 @@
 
 use super::cells::largest_decimal;
 use super::{DELETED, PipelineLowering, ScriptStatement};
-use crate::EmitResult;
 use crate::quote::{self, item, name};
 use crate::translate::{is_nested, is_time, literal};
+use crate::{EmitResult, Unsupported};
 use runi_model::contract::Mask;
 use runi_model::ir::{SinkColumn, SinkNode};
 use runi_model::types::DataType;
@@ -40,9 +40,9 @@ impl PipelineLowering<'_> {
                         "runi_sql.{form}(runi_sql.hmac({inner}, {outer}, runi_sql.utf8({value})))"
                     )
                 }
-                Some(mask) => self
-                    .mask(&value, &column.ty, mask)
-                    .ok_or_else(|| format!("the mask `{}` of `{}`", mask.name(), column.name))?,
+                Some(mask) => self.mask(&value, &column.ty, mask).ok_or_else(|| {
+                    Unsupported::new(format!("the mask `{}` of `{}`", mask.name(), column.name))
+                })?,
                 None => value,
             };
             items.push(item(&sql, &column.name));

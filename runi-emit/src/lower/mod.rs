@@ -16,7 +16,7 @@ use crate::dialect::{Dialect, ROW, second_digits};
 use crate::gaps::GapCollector;
 use crate::quote::{self, indented, item, name};
 use crate::translate::{TranslationScope, TranslationState};
-use crate::{EmitGap, EmitResult};
+use crate::{EmitGap, EmitResult, Unsupported};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::OnFail;
 use runi_model::ir::{NodeId, Pipeline, WriteMode};
@@ -288,10 +288,10 @@ impl PipelineLowering<'_> {
 
     fn node(&self, id: NodeId) -> EmitResult<ScriptRelation> {
         self.nodes.get(&id).cloned().ok_or_else(|| {
-            format!(
+            Unsupported::new(format!(
                 "the order in which `{}` is read",
                 self.pipeline.node_name(id)
-            )
+            ))
         })
     }
 
@@ -306,10 +306,10 @@ impl PipelineLowering<'_> {
                 column.name.to_ascii_lowercase()
             };
             if key.starts_with(OWN) || !taken.insert(key) {
-                return Err(format!(
+                return Err(Unsupported::new(format!(
                     "the name of the column `{}` beside the others",
                     column.name
-                ));
+                )));
             }
         }
         Ok(())

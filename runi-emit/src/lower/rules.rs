@@ -5,7 +5,7 @@ use super::{LayeredQuery, LoweredRule, PipelineLowering, ScriptRelation, any_bro
 use crate::dialect::ROW;
 use crate::quote::{self, name, names};
 use crate::translate::{is_float, is_nested, literal, matches};
-use crate::{EmitResult, range_limit};
+use crate::{EmitResult, Unsupported, range_limit};
 use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
 use runi_model::ir::{Node, SourceNode};
 use runi_model::sql::Bindings;
@@ -145,7 +145,7 @@ impl<'a> PipelineLowering<'a> {
             let ty = &rows
                 .schema
                 .get(&field.name)
-                .ok_or_else(|| format!("the missing column `{}`", field.name))?
+                .ok_or_else(|| Unsupported::new(format!("the missing column `{}`", field.name)))?
                 .ty;
             self.field(
                 checks,
@@ -249,7 +249,7 @@ impl<'a> PipelineLowering<'a> {
                 ),
             );
         } else if is_nested(&field.ty) && field.ty.has_enum() {
-            return Err("an `enum` inside of a list or a struct".to_owned());
+            return Err(Unsupported::new("an `enum` inside of a list or a struct"));
         }
         if let Some(range) = &rules.range {
             add("range", range.on_fail, self.outside(&column, ty, range)?);

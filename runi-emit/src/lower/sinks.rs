@@ -7,7 +7,7 @@ use super::{
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, cast, is_float};
-use crate::{EmitResult, conditions, nullable_schema};
+use crate::{EmitResult, Unsupported, conditions, nullable_schema};
 use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
@@ -172,7 +172,7 @@ impl<'a> PipelineLowering<'a> {
             let from = input
                 .schema
                 .get(&column.name)
-                .ok_or_else(|| format!("the missing column `{}`", column.name))?;
+                .ok_or_else(|| Unsupported::new(format!("the missing column `{}`", column.name)))?;
             items.push(item(
                 &cast(self.dialect, name(&column.name), &from.ty, &column.ty)?,
                 &column.name,
@@ -200,7 +200,7 @@ impl<'a> PipelineLowering<'a> {
     fn settings(&mut self, sink: &'a SinkNode) -> EmitResult<()> {
         if sink.location.encryption_key().is_some() {
             self.gaps.at_mask(&sink.origin);
-            return Err("`encryption_key=`".to_owned());
+            return Err(Unsupported::new("`encryption_key=`"));
         }
         let table = table_at(&sink.location.path);
         let mut others = self
@@ -211,7 +211,9 @@ impl<'a> PipelineLowering<'a> {
         if !self.dialect.tells_case_apart()
             && others.any(|other| other != table && other.eq_ignore_ascii_case(&table))
         {
-            return Err("paths of sinks that differ only in their case".to_owned());
+            return Err(Unsupported::new(
+                "paths of sinks that differ only in their case",
+            ));
         }
         self.gaps.left_out_if(&[
             (sink.metadata, "the columns of `metadata=true`"),
@@ -266,7 +268,7 @@ impl<'a> PipelineLowering<'a> {
             self.gaps.at(&sink.origin);
             self.settings(sink)?;
             if !sink.mode.key().is_empty() {
-                return Err("a quarantine with this `mode=`".to_owned());
+                return Err(Unsupported::new("a quarantine with this `mode=`"));
             }
             targets.push((table_at(&sink.location.path), sink.mode.clone()));
         }

@@ -8,7 +8,7 @@ use super::{
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::cast;
-use crate::{EmitResult, check_source, refuse};
+use crate::{EmitResult, Unsupported, check_source, refuse};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::emit::TABLE_TO_FILL;
 use runi_model::graph::Graph;
@@ -64,7 +64,7 @@ impl<'a> PipelineLowering<'a> {
             let (node, source) = open.remove(
                 open.iter()
                     .position(is_ready)
-                    .ok_or("`@references` of a source to itself")?,
+                    .ok_or(Unsupported::new("`@references` of a source to itself"))?,
             );
             self.gaps.at(&node.origin);
             self.source(node, source)?;
@@ -202,10 +202,10 @@ impl<'a> PipelineLowering<'a> {
                 let fits = written.is_textual() && column.ty.is_textual()
                     || runi_engine::sql::types::widens(written, &column.ty);
                 if !fits {
-                    return Err(format!(
+                    return Err(Unsupported::new(format!(
                         "that `{}` is written as `{written}` and read as `{}`",
                         column.name, column.ty
-                    ));
+                    )));
                 }
                 (cast(self.dialect, cell, written, &column.ty)?, None)
             }
@@ -278,23 +278,21 @@ impl<'a> PipelineLowering<'a> {
             .find(|sink| table_at(&sink.location.path) == stored)
         {
             Some(sink) if sink.route == Route::Invalid => {
-                return Err("a source that reads a quarantine".to_owned());
+                return Err(Unsupported::new("a source that reads a quarantine"));
             }
             Some(sink)
                 if !source.previous
                     && !reads_as_written(&location.format, &sink.location.format) =>
             {
-                return Err(
-                    "a source that reads an output with other settings than its sink has"
-                        .to_owned(),
-                );
+                return Err(Unsupported::new(
+                    "a source that reads an output with other settings than its sink has",
+                ));
             }
             Some(sink) => CellEncoding::Written(sink),
             None if sinks.any(|sink| is_read(sink.location.path.clone())) => {
-                return Err(
-                    "a directory or a glob that contains the output of a selected scenario"
-                        .to_owned(),
-                );
+                return Err(Unsupported::new(
+                    "a directory or a glob that contains the output of a selected scenario",
+                ));
             }
             None => match self
                 .dialect

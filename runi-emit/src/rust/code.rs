@@ -1,7 +1,7 @@
 //! Rust code in the layout of rustfmt. Texts come from a workspace, whose author may try to inject code, so they only become literals.
 
-use crate::EmitResult;
 use crate::quote::one_line;
+use crate::{EmitResult, Unsupported};
 use runi_model::types::DataType;
 use std::collections::BTreeSet;
 
@@ -207,6 +207,6 @@ pub(super) fn data_type(ty: &DataType) -> EmitResult<RustCode> {
         {
             format!("{ty:?}").into()
         }
-        _ => return Err(format!("the type `{ty}`")),
+        _ => return Err(Unsupported::new(format!("the type `{ty}`"))),
     })
 }

@@ -4,7 +4,7 @@ use super::code::{self, IdentifierAllocator, RustCode, text, texts};
 use super::sql::{expression, literal, name};
 use crate::quote::{self, one_line};
 use crate::translate::is_float;
-use crate::{EmitResult, nullable_schema, range_limit};
+use crate::{EmitResult, Unsupported, nullable_schema, range_limit};
 use runi_model::contract::{Contract, Duplicates, Field, Key, OnFail, ValueRange};
 use runi_model::ir::ContractBinding;
 use runi_model::name::snake_case;
@@ -187,7 +187,7 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<
             rules.enumeration,
         );
     } else if field.ty.has_enum() {
-        return Err("an `enum` inside of a list or a struct".to_owned());
+        return Err(Unsupported::new("an `enum` inside of a list or a struct"));
     }
     if let Some(range) = &rules.range {
         lines += &rule("range", &inside(&column, ty, range)?, range.on_fail);

@@ -6,7 +6,7 @@ use super::sinks::format;
 use super::sql::{self, expression};
 use crate::gaps::GapCollector;
 use crate::quote::one_line;
-use crate::{EmitGap, EmitResult, check_source, nullable_schema};
+use crate::{EmitGap, EmitResult, Unsupported, check_source, nullable_schema};
 use runi_engine::sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
 use runi_model::ir::{
@@ -142,10 +142,10 @@ impl ScenarioWriter<'_> {
 
     pub(super) fn view(&self, id: NodeId) -> EmitResult<NodeView> {
         self.views.get(&id).cloned().ok_or_else(|| {
-            format!(
+            Unsupported::new(format!(
                 "the order in which `{}` is read",
                 self.pipeline.node_name(id)
-            )
+            ))
         })
     }
 
@@ -169,7 +169,7 @@ impl ScenarioWriter<'_> {
             let ready = open
                 .iter()
                 .position(is_ready)
-                .ok_or("`@references` of a source to itself")?;
+                .ok_or(Unsupported::new("`@references` of a source to itself"))?;
             let (node, source) = open.remove(ready);
             self.gaps.at(&node.origin);
             self.source(node, source)?;
@@ -180,7 +180,7 @@ impl ScenarioWriter<'_> {
     fn source(&mut self, node: &Node, source: &SourceNode) -> EmitResult<()> {
         check_source(self.pipeline, source)?;
         if node.schema.columns.is_empty() {
-            return Err("the columns of this source".to_owned());
+            return Err(Unsupported::new("the columns of this source"));
         }
         self.heading(node, "Source", None);
         let format = format(&source.location, &mut self.body)?;
@@ -425,7 +425,7 @@ impl ScenarioWriter<'_> {
                     .nodes
                     .iter()
                     .find(|node| node.name == *view)
-                    .ok_or_else(|| format!("the view `{view}`"))?;
+                    .ok_or_else(|| Unsupported::new(format!("the view `{view}`")))?;
                 sql::name(&format!("{function}({})", self.view(node.id)?.name))
             };
             let condition = sql::over(

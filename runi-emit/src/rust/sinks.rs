@@ -3,7 +3,7 @@
 use super::code::{self, RustCode, text, texts};
 use super::scenario::{NodeView, ScenarioWriter};
 use super::sql::expression;
-use crate::{EmitResult, refuse};
+use crate::{EmitResult, Unsupported, refuse};
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{
     Compression, Csv, Format, Location, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode,
@@ -15,24 +15,32 @@ pub(super) fn format(location: &Location, body: &mut String) -> EmitResult<RustC
     let compression = |compression: Compression| format!("Compression::{compression:?}");
     Ok(match &location.format {
         Format::Postgres { .. } | Format::Database { .. } => {
-            return Err("a table of a database".to_owned());
+            return Err(Unsupported::new("a table of a database"));
         }
-        Format::Plugin(used) => return Err(format!("`type={}` of a plugin", used.name)),
-        Format::Kafka(_) => return Err("a topic of Kafka".to_owned()),
+        Format::Plugin(used) => {
+            return Err(Unsupported::new(format!(
+                "`type={}` of a plugin",
+                used.name
+            )));
+        }
+        Format::Kafka(_) => return Err(Unsupported::new("a topic of Kafka")),
         Format::FixedWidth(_) | Format::Spreadsheet(_) => {
-            return Err(format!("`type={}`", location.format.name()));
+            return Err(Unsupported::new(format!(
+                "`type={}`",
+                location.format.name()
+            )));
         }
         _ if location.is_shaped() => {
-            return Err(
-                "arguments such as `encoding=`, `root=` and `decimal_separator=`".to_owned(),
-            );
+            return Err(Unsupported::new(
+                "arguments such as `encoding=`, `root=` and `decimal_separator=`",
+            ));
         }
         _ if location.scheme().is_some() => {
-            return Err("an address; it only uses the local disk".to_owned());
+            return Err(Unsupported::new("an address; it only uses the local disk"));
         }
         Format::Parquet {
             encryption_key: Some(_),
-        } => return Err("`encryption_key=`".to_owned()),
+        } => return Err(Unsupported::new("`encryption_key=`")),
         Format::Parquet { .. } => "Format::Parquet".into(),
         Format::Arrow => "Format::Arrow".into(),
         Format::Delta => "Format::Delta".into(),
@@ -125,7 +133,7 @@ impl<'a> ScenarioWriter<'a> {
     fn route(&mut self, sink: &'a SinkNode, view: &NodeView) -> EmitResult<Vec<RustCode>> {
         self.gaps.at(&sink.origin);
         let condition = |method: &str, sql: &str| {
-            Ok::<_, String>(RustCode::call(
+            Ok::<_, Unsupported>(RustCode::call(
                 method,
                 vec![text(
                     &expression(sql, &view.schema, &self.pipeline.variables, None)?.0,
@@ -235,7 +243,11 @@ impl<'a> ScenarioWriter<'a> {
                 )
             }
             Mask::Generalise { .. } | Mask::Encrypt => {
-                return Err(format!("the mask `{}` of `{}`", mask.name(), column.name));
+                return Err(Unsupported::new(format!(
+                    "the mask `{}` of `{}`",
+                    mask.name(),
+                    column.name
+                )));
             }
         })
     }

@@ -3,7 +3,7 @@
 use super::{bare, is_float, matches, scale, times};
 use crate::dialect::{Dialect, second_digits};
 use crate::lower::cells::{NUMBER, largest_decimal};
-use crate::{EmitResult, quote};
+use crate::{EmitResult, Unsupported, quote};
 use runi_model::types::DataType;
 
 /// `None` is null.
@@ -14,11 +14,13 @@ pub(crate) fn literal(
 ) -> EmitResult<String> {
     let sql = match text {
         None => "null".to_owned(),
-        Some(text) if text.contains('\0') => return Err("a text with a zero byte".to_owned()),
+        Some(text) if text.contains('\0') => {
+            return Err(Unsupported::new("a text with a zero byte"));
+        }
         Some(text @ ("true" | "false")) if *ty == DataType::Boolean => return Ok(text.to_owned()),
         Some(text) if ty.is_integer() && text.parse::<i128>().is_ok() => text.to_owned(),
         Some(text) if text.starts_with(['+', '-']) && !ty.is_numeric() && !ty.is_textual() => {
-            return Err(format!("the year of `{text}`"));
+            return Err(Unsupported::new(format!("the year of `{text}`")));
         }
         Some(text) => quote::text(text),
     };
@@ -65,7 +67,7 @@ pub(crate) fn cast(
         }
         _ if from.is_textual() => {
             let parsed = parse(dialect, &value, to)?
-                .ok_or_else(|| format!("a cast from `{from}` to `{to}`"))?;
+                .ok_or_else(|| Unsupported::new(format!("a cast from `{from}` to `{to}`")))?;
             format!("runi_sql.parsed({parsed}, {value})")
         }
         (Timestamp { zone, .. }, _) if to.is_textual() => {
@@ -77,7 +79,7 @@ pub(crate) fn cast(
         {
             value
         }
-        _ => return Err(format!("a cast from `{from}` to `{to}`")),
+        _ => return Err(Unsupported::new(format!("a cast from `{from}` to `{to}`"))),
     };
     Ok(dialect.fit(format!("cast({} as {name})", bare(&converted)), to))
 }
@@ -95,7 +97,7 @@ pub(super) fn try_cast(
     } else {
         None
     };
-    parsed.ok_or_else(|| format!("`try_cast` from `{from}` to `{to}`"))
+    parsed.ok_or_else(|| Unsupported::new(format!("`try_cast` from `{from}` to `{to}`")))
 }
 
 /// Null if the text is not a value of the type. `None` for types that cannot be read. A cast accepts more than a cell of a source.
@@ -104,7 +106,7 @@ fn parse(dialect: &dyn Dialect, text: &str, ty: &DataType) -> EmitResult<Option<
     let trimmed = format!("trim(both {} from {text})", quote::text(" \t\r\n"));
     let value = dialect.try_cast(&trimmed, &name);
     let when = |pattern: &str, value: &str| {
-        Ok::<_, String>(format!(
+        Ok::<_, Unsupported>(format!(
             "case when {} then {value} end",
             matches(dialect, &trimmed, &format!("^(?i-u:{pattern})$"))?
         ))

@@ -3,8 +3,8 @@
 use super::{
     PERIODS, TranslationScope, cast, constant, is_float, is_nested, is_time, pattern, scale, times,
 };
-use crate::{EmitResult, quote};
-use runi_engine::sql::resolved::{Aggregate, Scalar, ScalarKind};
+use crate::{EmitResult, Unsupported, quote};
+use runi_engine::sql::resolved::{Aggregate, Scalar, ScalarKind, Window};
 use runi_model::types::DataType;
 
 /// A whole number that is written out.
@@ -33,7 +33,7 @@ impl TranslationScope<'_> {
 
     pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> EmitResult<String> {
         let refused = || unsupported_call(name, args);
-        let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args)?));
+        let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let type_name = self.dialect.type_name(ty)?;
         Ok(match (name, args) {
             ("not", [value]) => format!("(not {})", self.scalar(value)?),
@@ -182,7 +182,7 @@ impl TranslationScope<'_> {
         ty: &DataType,
     ) -> EmitResult<Option<String>> {
         let refused = || unsupported_call(name, args);
-        let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args)?));
+        let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let on_texts = args.iter().all(|arg| arg.ty.is_textual());
         Ok(Some(match (name, args) {
             ("lpad" | "rpad", [text, length, fill @ ..]) if text.ty.is_textual() => {
@@ -278,7 +278,7 @@ impl TranslationScope<'_> {
         ty: &DataType,
     ) -> EmitResult<Option<String>> {
         let refused = || unsupported_call(name, args);
-        let plain = |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args)?));
+        let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let on_texts = args.iter().all(|arg| arg.ty.is_textual());
         Ok(Some(match (name, args) {
             ("to_char", [time, format]) if is_time(&time.ty) => {
@@ -311,7 +311,7 @@ impl TranslationScope<'_> {
                     "year" | "quarter" | "month" | "week" | "day" | "doy" | "dow" | "isodow"
                     | "hour" | "minute" | "epoch" => self.typed(&sql, ty)?,
                     "second" => self.typed(&format!("floor({sql})"), ty)?,
-                    _ => return Err(format!("the part `{part}` of a time")),
+                    _ => return Err(Unsupported::new(format!("the part `{part}` of a time"))),
                 }
             }
             ("date_trunc", [part, value]) if is_time(&value.ty) => {
@@ -339,7 +339,7 @@ impl TranslationScope<'_> {
         })?;
         if let Some(window) = &call.over {
             if call.distinct {
-                return Err("`distinct` in a window function".to_owned());
+                return Err(Unsupported::new("`distinct` in a window function"));
             }
             suffix += &self.over_clause(window)?;
         }
@@ -350,7 +350,7 @@ impl TranslationScope<'_> {
             )
         };
         let is_window = call.over.is_some();
-        let refused = || format!("this call of `{name}`");
+        let refused = || Unsupported::new(format!("this call of `{name}`"));
         match (name, call.args.as_slice()) {
             ("count", [value]) if constant(value).is_some() && !call.distinct => Ok(of(name, "*")),
             ("count", [value]) if !call.distinct => Ok(of(name, &self.value(value)?)),
@@ -520,7 +520,7 @@ impl TranslationScope<'_> {
     }
 }
 
-fn unsupported_call(name: &str, args: &[Scalar]) -> String {
+fn unsupported_call(name: &str, args: &[Scalar]) -> Unsupported {
     let types: Vec<String> = args.iter().map(|arg| arg.ty.to_string()).collect();
-    format!("the call `{name}({})`", types.join(", "))
+    Unsupported::new(format!("the call `{name}({})`", types.join(", ")))
 }

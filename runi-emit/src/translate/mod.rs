@@ -13,7 +13,7 @@ pub(crate) use pattern::matches;
 pub(crate) use select::{SelectClause, all_of, select_from};
 
 use crate::dialect::Dialect;
-use crate::{EmitResult, quote};
+use crate::{EmitResult, Unsupported, quote};
 use runi_engine::sql::resolved::{Scalar, ScalarKind, SortKey};
 use runi_model::types::DataType;
 use std::cell::RefCell;
@@ -188,7 +188,7 @@ impl<'a> TranslationScope<'a> {
                 scope
                     .and_then(|scope| scope.columns.get(*index))
                     .cloned()
-                    .ok_or("this column")?
+                    .ok_or(Unsupported::new("this column"))?
             }
             ScalarKind::Literal(None) if *ty == DataType::Null => "null".to_owned(),
             ScalarKind::Literal(Some(text)) if ty.is_textual() && !text.contains('\0') => {
@@ -217,7 +217,7 @@ impl<'a> TranslationScope<'a> {
             ScalarKind::Subquery(query) => self.subquery(query)?,
         };
         if sql.len() > MAX_LENGTH {
-            Err("an expression of this size".to_owned())
+            Err(Unsupported::new("an expression of this size"))
         } else {
             Ok(sql)
         }
@@ -254,7 +254,7 @@ impl<'a> TranslationScope<'a> {
     /// A value that is compared with others, for equality or by order.
     fn compared(&self, scalar: &Scalar, by_order: bool) -> EmitResult<String> {
         if is_nested(&scalar.ty) {
-            return Err("a comparison of lists or structs".to_owned());
+            return Err(Unsupported::new("a comparison of lists or structs"));
         }
         let sql = self.value(scalar)?;
         Ok(if by_order && scalar.ty.is_textual() {
@@ -307,8 +307,10 @@ impl<'a> TranslationScope<'a> {
                 ))
             }
             "+" | "-" if is_time(&left.ty) && right.ty == DataType::Interval => {
-                let interval =
-                    quote::text(constant(right).ok_or("an interval that is not a constant")?);
+                let interval = quote::text(
+                    constant(right)
+                        .ok_or(Unsupported::new("an interval that is not a constant"))?,
+                );
                 self.typed(
                     &format!("({} {op} interval {interval})", self.scalar(left)?),
                     ty,
@@ -325,7 +327,10 @@ impl<'a> TranslationScope<'a> {
                 "(not {})",
                 self.search(left, right, op.ends_with('*'))?
             )),
-            _ => Err(format!("`{op}` between `{}` and `{}`", left.ty, right.ty)),
+            _ => Err(Unsupported::new(format!(
+                "`{op}` between `{}` and `{}`",
+                left.ty, right.ty
+            ))),
         }
     }
 
@@ -370,7 +375,7 @@ impl<'a> TranslationScope<'a> {
                 self.typed(&format!("runi_sql.divide({}, {})", bare(&a), bare(&b)), ty)
             }
             (DataType::Float32 | DataType::Float64, "%") | (DataType::UInt64, "/") => {
-                Err(format!("`{op}` for the type `{ty}`"))
+                Err(Unsupported::new(format!("`{op}` for the type `{ty}`")))
             }
             (_, "/") => Ok(self.dialect.fit(self.dialect.divide_whole(&a, &b), ty)),
             _ => Ok(self.dialect.fit(format!("({a} {op} {b})"), ty)),
@@ -378,7 +383,8 @@ impl<'a> TranslationScope<'a> {
     }
 
     fn search(&self, text: &Scalar, pattern: &Scalar, ignores_case: bool) -> EmitResult<String> {
-        let pattern = constant(pattern).ok_or("a pattern that is not a constant")?;
+        let pattern =
+            constant(pattern).ok_or(Unsupported::new("a pattern that is not a constant"))?;
         matches(
             self.dialect,
             &self.value(text)?,

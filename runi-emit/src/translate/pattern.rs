@@ -1,7 +1,7 @@
 //! Regular expressions. Classes such as `\d`, and flags such as `(?i)`, differ between engines, so they become explicit ranges.
 
 use crate::dialect::Dialect;
-use crate::{EmitResult, quote};
+use crate::{EmitResult, Unsupported, quote};
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
 /// The largest number in `{…}` that PostgreSQL accepts.
@@ -14,7 +14,7 @@ pub(crate) fn matches(dialect: &dyn Dialect, text: &str, pattern: &str) -> EmitR
         .and_then(|hir| write(dialect, &hir, false));
     Ok(dialect.matches(
         text,
-        &quote::text(&written.ok_or_else(|| format!("the pattern `{pattern}`"))?),
+        &quote::text(&written.ok_or_else(|| Unsupported::new(format!("the pattern `{pattern}`")))?),
     ))
 }
 
@@ -26,9 +26,9 @@ pub(super) fn replace(
     replacement: &str,
     flags: &str,
 ) -> EmitResult<String> {
-    let refused = || format!("the pattern `{pattern}` in `regexp_replace`");
+    let refused = || Unsupported::new(format!("the pattern `{pattern}` in `regexp_replace`"));
     if flags.contains(|flag| flag != 'g' && flag != 'i') {
-        return Err(format!("the flags `{flags}`"));
+        return Err(Unsupported::new(format!("the flags `{flags}`")));
     }
     let hir = regex_syntax::ParserBuilder::new()
         .case_insensitive(flags.contains('i'))
@@ -47,7 +47,7 @@ pub(super) fn replace(
             .is_some_and(|group| groups.contains(&group))
     };
     if !replacement.split('\\').skip(1).all(is_group) || replacement.contains('\0') {
-        return Err(format!("the replacement `{replacement}`"));
+        return Err(Unsupported::new(format!("the replacement `{replacement}`")));
     }
     let (pattern, all) = (
         write(dialect, &hir, true).ok_or_else(refused)?,

@@ -1,8 +1,8 @@
 //! Translates `select`s. Operators share one `select` as long as they come in the order in which SQL applies its clauses.
 
 use super::{TranslationScope, bare, parts};
-use crate::EmitResult;
 use crate::quote::{self, indented, item};
+use crate::{EmitResult, Unsupported};
 use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind};
 use std::collections::BTreeSet;
 
@@ -182,7 +182,7 @@ impl TranslationScope<'_> {
             .views
             .iter()
             .find(|(known, _)| known == name)
-            .ok_or_else(|| format!("the view `{name}`"))?;
+            .ok_or_else(|| Unsupported::new(format!("the view `{name}`")))?;
         Ok(self.table(
             view,
             alias,
@@ -382,7 +382,7 @@ impl TranslationScope<'_> {
             && !self.dialect.joins_on_anything()
             && !all.iter().any(is_equality)
         {
-            return Err("a `full join` without an equality".to_owned());
+            return Err(Unsupported::new("a `full join` without an equality"));
         }
         let (mut left, right) = (
             self.up_to(left, SelectClause::Join)?,

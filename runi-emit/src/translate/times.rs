@@ -1,9 +1,9 @@
 //! Dates and times as text. The databases have other formats and guess more, so the text is built and taken apart piece by piece.
 
 use super::matches;
-use crate::EmitResult;
 use crate::dialect::Dialect;
 use crate::quote::text;
+use crate::{EmitResult, Unsupported};
 
 const MONTHS: &str =
     "January,February,March,April,May,June,July,August,September,October,November,December";
@@ -24,7 +24,7 @@ pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
     let number = |name: &str, digits: u8| padded(&part(&time, name), digits);
     let word =
         |words: &str, name: &str| format!("split_part('{words}', ',', {})", part(&time, name));
-    let refused = || format!("the format `{format}`");
+    let refused = || Unsupported::new(format!("the format `{format}`"));
     let (mut pieces, mut rest) = (Vec::new(), format.to_owned());
     while let Some((before, after)) = rest.split_once('%') {
         pieces.extend((!before.is_empty()).then(|| text(before)));
@@ -96,7 +96,7 @@ pub(super) fn date(dialect: &dyn Dialect, value: &str) -> EmitResult<String> {
 
 /// Null if the text is not a date in a format that has a year, a month, a day, and punctuation.
 pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitResult<String> {
-    let refused = || format!("the format `{format}`");
+    let refused = || Unsupported::new(format!("the format `{format}`"));
     let (mut pattern, mut fields, mut characters) =
         ("^".to_owned(), Vec::new(), format.chars().peekable());
     while let Some(character) = characters.next() {
@@ -124,7 +124,7 @@ pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitR
             .filter(|_| fields.len() == 3)
             .ok_or_else(refused)?
             + 1;
-        Ok::<_, String>(padded(
+        Ok::<_, Unsupported>(padded(
             &format!(r"regexp_replace({value}, '{pattern}', '\{group}')"),
             digits,
         ))

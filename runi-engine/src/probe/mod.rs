@@ -12,7 +12,7 @@ use crate::error::EngineError;
 use crate::quarantine::SourcePrivacy;
 use crate::source::{Drift, OpenSource, ReadOptions, SourceSpec, WARN_ABOUT_DRIFT};
 use runi_model::contract::Contract;
-use runi_model::probe::{Answer, DataProbe, Difference, Probe, Question};
+use runi_model::probe::{Answer, DataProbe, Difference, Probe, ProbeError, Question};
 use statistics::Footers;
 
 impl DataProbe for Connectors {
@@ -20,17 +20,20 @@ impl DataProbe for Connectors {
         &self,
         probe: &Probe<'_>,
         questions: &[Question],
-    ) -> Result<Vec<Option<Answer>>, String> {
+    ) -> Result<Vec<Option<Answer>>, ProbeError> {
         ask(self, probe, questions).map_err(|error| reason(probe, &error))
     }
 
-    fn differences(&self, probe: &Probe<'_>) -> Result<Vec<Difference>, String> {
+    fn differences(&self, probe: &Probe<'_>) -> Result<Vec<Difference>, ProbeError> {
         differences(self, probe).map_err(|error| reason(probe, &error))
     }
 }
 
-fn reason(probe: &Probe<'_>, error: &EngineError) -> String {
-    format!("{} ({})", shown(probe, &error.to_string()), error.code())
+fn reason(probe: &Probe<'_>, error: &EngineError) -> ProbeError {
+    ProbeError {
+        code: error.code(),
+        message: shown(probe, &error.to_string()),
+    }
 }
 
 /// A text without the sensitive values in paths.

@@ -23,8 +23,8 @@ use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
 use runi_model::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
-    Bindings, Canonical, ColumnRef, Flow, QueryFlow, SqlEngine, SqlError, SqlErrorKind, TypedExpr,
-    TypedQuery, Unbounded, future_columns,
+    Bindings, Canonical, ColumnRef, Flow, MinGroupError, QueryFlow, SqlEngine, SqlError,
+    SqlErrorKind, TypedExpr, TypedQuery, Unbounded, future_columns,
 };
 use runi_model::types::DataType;
 use rustc_hash::FxHashMap;
@@ -282,7 +282,7 @@ impl SqlEngine for DataFusionEngine {
         views: &[(String, Schema)],
         bindings: &Bindings,
         floor: &MinGroup,
-    ) -> Result<Vec<ColumnRef>, String> {
+    ) -> Result<Vec<ColumnRef>, MinGroupError> {
         // Other errors of the `select` are reported elsewhere.
         let Ok(plan) = self.plan(sql, views, bindings) else {
             return Ok(Vec::new());
@@ -290,11 +290,11 @@ impl SqlEngine for DataFusionEngine {
         let members = with_stack(|| members(&plan, floor));
         leave_out(plan, floor, &Arc::default())
             .map(|_| members)
-            .map_err(|error| {
-                error
+            .map_err(|error| MinGroupError {
+                reason: error
                     .strip_backtrace()
                     .trim_start_matches("Error during planning: ")
-                    .to_owned()
+                    .to_owned(),
             })
     }
 

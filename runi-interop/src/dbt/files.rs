@@ -6,6 +6,21 @@ use crate::ImportError;
 use crate::document::{DocumentNode, MAX_BYTES};
 use std::path::{Path, PathBuf};
 
+/// Why a file or directory in a dbt project cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProjectFileError {
+    #[error("`{path}` cannot be read: {error}")]
+    Unreadable { path: String, error: std::io::Error },
+    #[error("`{path}` leads outside of the project; copy it into the project")]
+    OutsideProject { path: String },
+    #[error("`{path}` is a link to another kind of file")]
+    LinkToOtherKind { path: String },
+    #[error("`{path}` is not a file of at most {limit_mib} MiB")]
+    TooLarge { path: String, limit_mib: usize },
+    #[error("it is a link, or nested too deeply; copy its files into the project")]
+    NotTraversable,
+}
+
 const MAX_DEPTH: usize = 32;
 
 #[derive(Debug)]
@@ -24,18 +39,21 @@ impl ProjectFiles {
         self.root.join(path).symlink_metadata().is_ok()
     }
 
-    fn resolve(&self, path: &str) -> Result<PathBuf, String> {
-        let real = self
-            .root
-            .join(path)
-            .canonicalize()
-            .map_err(|error| format!("`{path}` cannot be read: {error}"))?;
+    fn resolve(&self, path: &str) -> Result<PathBuf, ProjectFileError> {
+        let real =
+            self.root
+                .join(path)
+                .canonicalize()
+                .map_err(|error| ProjectFileError::Unreadable {
+                    path: path.to_owned(),
+                    error,
+                })?;
         if real.starts_with(&self.root) {
             Ok(real)
         } else {
-            Err(format!(
-                "`{path}` leads outside of the project; copy it into the project"
-            ))
+            Err(ProjectFileError::OutsideProject {
+                path: path.to_owned(),
+            })
         }
     }
 
@@ -44,26 +62,32 @@ impl ProjectFiles {
     }
 
     pub(super) fn text_up_to(&self, path: &str, bytes: usize) -> Result<String, ImportRejection> {
-        let refuse = |reason: String| ImportRejection::new(&ProjectLocation::new(path, 1), reason);
+        let refuse = |error: ProjectFileError| {
+            ImportRejection::new(&ProjectLocation::new(path, 1), error.to_string())
+        };
         let real = self.resolve(path).map_err(refuse)?;
         // A seed that is a link to `.env` or `profiles.yml` would copy passwords into the workspace.
         if real.extension() != Path::new(path).extension() {
-            return Err(refuse(format!(
-                "`{path}` is a link to another kind of file"
-            )));
+            return Err(refuse(ProjectFileError::LinkToOtherKind {
+                path: path.to_owned(),
+            }));
         }
         // Reading a pipe would never end.
         if !real
             .metadata()
             .is_ok_and(|file| file.is_file() && file.len() <= bytes as u64)
         {
-            return Err(refuse(format!(
-                "`{path}` is not a file of at most {} MiB",
-                bytes >> 20
-            )));
+            return Err(refuse(ProjectFileError::TooLarge {
+                path: path.to_owned(),
+                limit_mib: bytes >> 20,
+            }));
         }
-        let text = std::fs::read_to_string(real)
-            .map_err(|error| refuse(format!("`{path}` cannot be read: {error}")))?;
+        let text = std::fs::read_to_string(real).map_err(|error| {
+            refuse(ProjectFileError::Unreadable {
+                path: path.to_owned(),
+                error,
+            })
+        })?;
         Ok(text
             .strip_prefix('\u{feff}')
             .map(str::to_owned)
@@ -86,9 +110,13 @@ impl ProjectFiles {
     }
 
     /// The names in a directory, sorted and without hidden ones.
-    pub(super) fn names(&self, folder: &str) -> Result<Vec<String>, String> {
-        let entries = std::fs::read_dir(self.resolve(folder)?)
-            .map_err(|error| format!("`{folder}` cannot be read: {error}"))?;
+    pub(super) fn names(&self, folder: &str) -> Result<Vec<String>, ProjectFileError> {
+        let entries = std::fs::read_dir(self.resolve(folder)?).map_err(|error| {
+            ProjectFileError::Unreadable {
+                path: folder.to_owned(),
+                error,
+            }
+        })?;
         let names = entries
             .flatten()
             .map(|entry| entry.file_name().to_string_lossy().into_owned());
@@ -112,17 +140,14 @@ impl ProjectFiles {
         };
         while let Some((folder, depth)) = open.pop() {
             let names = if depth > MAX_DEPTH || depth > 0 && self.root.join(&folder).is_symlink() {
-                Err(
-                    "it is a link, or nested too deeply; copy its files into the project"
-                        .to_owned(),
-                )
+                Err(ProjectFileError::NotTraversable)
             } else {
                 self.names(&folder)
             };
             match names {
                 Err(reason) => findings.refuse(
                     &format!("directory `{folder}`"),
-                    &ImportRejection::new(named, reason),
+                    &ImportRejection::new(named, reason.to_string()),
                 ),
                 Ok(names) => {
                     for path in names.iter().map(|name| format!("{folder}/{name}")) {

@@ -2,6 +2,7 @@
 
 pub mod arrow;
 pub(crate) mod avro;
+mod bound;
 mod code;
 #[cfg_attr(not(feature = "import-go"), path = "go_disabled.rs")]
 mod go;

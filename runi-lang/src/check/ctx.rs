@@ -1,7 +1,7 @@
 //! The context of every check: the current file, the rest of the workspace, the SQL engine, and the diagnostics so far.
 
 use super::interval::{BOUNDS, of_tests};
-use super::location::interpolate;
+use super::location::{UndefinedVariable, interpolate};
 use super::{ContractEntry, WorkspaceLookup};
 use crate::ast::{ScenarioDef, SpannedSql, TagArgs};
 use crate::workspace::plugin;
@@ -138,7 +138,7 @@ impl<'a> CheckContext<'a> {
         let environment = self.lookup.environment();
         match interpolate(text, &environment.vars, self.has_interval.get()) {
             Ok(text) => Some(text),
-            Err(unknown) => {
+            Err(UndefinedVariable(unknown)) => {
                 let known: Vec<String> = environment.vars.keys().cloned().collect();
                 self.emit(names::unknown_variable(
                     place.clone(),

@@ -83,7 +83,7 @@ fn quality(checker: &ScenarioChecker<'_, '_>) -> Vec<QualityNode> {
             let Some(at) = checker
                 .views
                 .iter()
-                .position(|view| view.is_source && view.name == name.value)
+                .position(|view| view.is_source() && view.name == name.value)
             else {
                 report_unknown_source(checker, name);
                 continue;
@@ -106,7 +106,7 @@ fn asserts(checker: &ScenarioChecker<'_, '_>) -> Vec<AssertNode> {
     let steps: Vec<String> = checker
         .views
         .iter()
-        .filter(|view| !view.is_source)
+        .filter(|view| !view.is_source())
         .map(|view| view.name.clone())
         .collect();
     let mut nodes = Vec::new();
@@ -287,7 +287,7 @@ fn check_golden_leak(
         let raw = checker
             .views
             .iter()
-            .filter(|view| view.is_source && view.cols.iter().any(TracedColumn::is_sensitive));
+            .filter(|view| view.is_source() && view.cols.iter().any(TracedColumn::is_sensitive));
         shown.extend(
             raw.filter(|_| checker.keeps_raw_records())
                 .map(|view| (RAW_RECORD.to_owned(), view.name.clone())),
@@ -329,7 +329,7 @@ fn check_golden_leak(
         let at = checker
             .views
             .iter()
-            .position(|view| view.is_source && view.name == *source);
+            .position(|view| view.is_source() && view.name == *source);
         let location = at
             .and_then(|at| checker.endpoints.get(at))
             .and_then(|endpoint| endpoint.location.as_ref());
@@ -369,7 +369,7 @@ fn add_golden_rows(
     golden: &str,
 ) {
     let is_made_up = |view: &str| inputs.iter().any(|(source, _)| source == view);
-    let mut sources = checker.views.iter().filter(|view| view.is_source);
+    let mut sources = checker.views.iter().filter(|view| view.is_source());
     if sources.all(|source| is_made_up(&source.name)) {
         return;
     }
@@ -387,7 +387,7 @@ fn check_examples(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
             match checker
                 .views
                 .iter()
-                .find(|view| view.is_source && view.name == name.value)
+                .find(|view| view.is_source() && view.name == name.value)
             {
                 Some(view) if !view.is_broken => {
                     check_table_header(checker, table, &names(&view.cols))

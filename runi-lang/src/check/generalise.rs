@@ -2,6 +2,29 @@
 
 use runi_model::types::DataType;
 
+/// Why `to=` is not a valid rounding step for a type.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum RoundingError {
+    #[error("`to=` must be `year` or `month`")]
+    DateUnit,
+    #[error("`to=` must be `year`, `month` or `day`")]
+    TimestampUnit,
+    #[error("`to=` must be a value of this type")]
+    NotRepresentable,
+    #[error("`to=` must be a number greater than zero")]
+    NotPositive,
+    #[error("only numbers, dates and timestamps can be generalised")]
+    UnsupportedType,
+    #[error("`to={to}` changes nothing: a date has no time of day")]
+    NoEffectOnDate { to: String },
+    #[error("`to={to}` changes nothing: the values have {scale} decimal places")]
+    NoEffectOnDecimal { to: String, scale: i8 },
+    #[error("`to={to}` may change nothing: for floats, `to=` must be greater than 1")]
+    NoEffectOnFloat { to: String },
+    #[error("`to={to}` changes nothing: the values are whole numbers")]
+    NoEffectOnInteger { to: String },
+}
+
 /// The step that numbers are rounded to: `digits * 10^power`.
 struct RoundingStep {
     /// Without leading and trailing zeros.
@@ -60,15 +83,12 @@ fn scale(ty: &DataType) -> Option<i32> {
 ///
 /// # Errors
 /// A phrase that says which steps are valid.
-pub(super) fn check_rounding(to: &str, ty: &DataType) -> Result<(), String> {
+pub(super) fn check_rounding(to: &str, ty: &DataType) -> Result<(), RoundingError> {
     let (is_valid, otherwise) = match ty {
-        DataType::Date => (
-            matches!(to, "year" | "month"),
-            "`to=` must be `year` or `month`",
-        ),
+        DataType::Date => (matches!(to, "year" | "month"), RoundingError::DateUnit),
         DataType::Timestamp { .. } => (
             matches!(to, "year" | "month" | "day"),
-            "`to=` must be `year`, `month` or `day`",
+            RoundingError::TimestampUnit,
         ),
         ty => match (scale(ty), RoundingStep::parse(to)) {
             (Some(scale), Some(step)) => {
@@ -78,46 +98,40 @@ pub(super) fn check_rounding(to: &str, ty: &DataType) -> Result<(), String> {
                 let is_float = matches!(ty, DataType::Float32 | DataType::Float64);
                 (
                     is_float || step.is_multiple(scale),
-                    "`to=` must be a value of this type",
+                    RoundingError::NotRepresentable,
                 )
             }
-            (Some(_), None) => (false, "`to=` must be a number greater than zero"),
-            (None, _) => (
-                false,
-                "only numbers, dates and timestamps can be generalised",
-            ),
+            (Some(_), None) => (false, RoundingError::NotPositive),
+            (None, _) => (false, RoundingError::UnsupportedType),
         },
     };
-    if is_valid {
-        Ok(())
-    } else {
-        Err(otherwise.to_owned())
-    }
+    if is_valid { Ok(()) } else { Err(otherwise) }
 }
 
 /// The message for a step that leaves every value of the type unchanged.
-fn changes_nothing(to: &str, ty: &DataType) -> String {
+fn changes_nothing(to: &str, ty: &DataType) -> RoundingError {
     match ty {
-        DataType::Date => format!("`to={to}` changes nothing: a date has no time of day"),
-        DataType::Decimal { scale, .. } => {
-            format!("`to={to}` changes nothing: the values have {scale} decimal places")
-        }
+        DataType::Date => RoundingError::NoEffectOnDate { to: to.to_owned() },
+        DataType::Decimal { scale, .. } => RoundingError::NoEffectOnDecimal {
+            to: to.to_owned(),
+            scale: *scale,
+        },
         DataType::Float32 | DataType::Float64 => {
-            format!("`to={to}` may change nothing: for floats, `to=` must be greater than 1")
+            RoundingError::NoEffectOnFloat { to: to.to_owned() }
         }
-        _ => format!("`to={to}` changes nothing: the values are whole numbers"),
+        _ => RoundingError::NoEffectOnInteger { to: to.to_owned() },
     }
 }
 
 /// Why a step leaves a column of type `ty` unchanged, although it is valid for the wider type of the field. `None` if it does not.
 pub(super) fn why_unchanged(to: &str, ty: &DataType) -> Option<String> {
     match ty {
-        DataType::Date => (to == "day").then(|| changes_nothing(to, ty)),
+        DataType::Date => (to == "day").then(|| changes_nothing(to, ty).to_string()),
         DataType::Float32 | DataType::Float64 => None,
         ty => {
             let (step, scale) = (RoundingStep::parse(to)?, scale(ty)?);
             if !step.is_coarser(scale) {
-                return Some(changes_nothing(to, ty));
+                return Some(changes_nothing(to, ty).to_string());
             }
             // Multiples of 1.001 still tell whole numbers apart.
             (!step.is_multiple(scale)).then(|| {

@@ -9,6 +9,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+/// Why a field may not hold a labeled value without a mask. `field` is `Contract.field`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UnprotectedField {
+    #[error("`{field}` has neither a mask nor the tag `@pii({category})`")]
+    MissingPii { field: String, category: String },
+    #[error("`{field}` has `@pii({category})`, but neither a mask nor `@access(…)`")]
+    PiiWithoutAccess { field: String, category: String },
+    #[error("`{field}` has neither a mask nor `@access(…)`")]
+    MissingAccess { field: String },
+    #[error("`{field}` allows more roles than `{label}`")]
+    WiderAccess { field: String, label: String },
+    #[error("`{field}` has no mask, and its classification is lower than `{required}`")]
+    LowerClassification {
+        field: String,
+        required: &'static str,
+    },
+    #[error("the sink has no contract, so the value is not masked")]
+    NoContract,
+}
+
 /// A reason why a value must not be written unmasked.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum PrivacyLabel {
@@ -382,49 +402,45 @@ pub(crate) fn accepts(
     contract: &Contract,
     field: &Field,
     label: &PrivacyLabel,
-) -> Result<(), String> {
+) -> Result<(), UnprotectedField> {
     let access = &field.sensitivity.access;
+    let name = || format!("{}.{}", contract.name, field.name);
     match label {
         PrivacyLabel::Pii(category) => {
             if field.sensitivity.pii.as_deref() != Some(category) {
-                Err(format!(
-                    "`{}.{}` has neither a mask nor the tag `@pii({category})`",
-                    contract.name, field.name
-                ))
+                Err(UnprotectedField::MissingPii {
+                    field: name(),
+                    category: category.to_string(),
+                })
             } else if access.is_empty() {
-                Err(format!(
-                    "`{}.{}` has `@pii({category})`, but neither a mask nor `@access(…)`",
-                    contract.name, field.name
-                ))
+                Err(UnprotectedField::PiiWithoutAccess {
+                    field: name(),
+                    category: category.to_string(),
+                })
             } else {
                 Ok(())
             }
         }
         PrivacyLabel::Access(roles) => {
             if access.is_empty() {
-                Err(format!(
-                    "`{}.{}` has neither a mask nor `@access(…)`",
-                    contract.name, field.name
-                ))
+                Err(UnprotectedField::MissingAccess { field: name() })
             } else if access.iter().all(|role| roles.contains(role)) {
                 Ok(())
             } else {
-                Err(format!(
-                    "`{}.{}` allows more roles than `{label}`",
-                    contract.name, field.name
-                ))
+                Err(UnprotectedField::WiderAccess {
+                    field: name(),
+                    label: label.to_string(),
+                })
             }
         }
         PrivacyLabel::Classified {
             level: required, ..
         } => match contract.secret_level(field) {
             Some((found, _)) if found >= *required => Ok(()),
-            _ => Err(format!(
-                "`{}.{}` has no mask, and its classification is lower than `{}`",
-                contract.name,
-                field.name,
-                required.as_str()
-            )),
+            _ => Err(UnprotectedField::LowerClassification {
+                field: name(),
+                required: required.as_str(),
+            }),
         },
     }
 }

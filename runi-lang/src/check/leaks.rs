@@ -4,7 +4,9 @@ use super::ContractEntry;
 use super::column::TracedColumn;
 use super::conformance::field_place;
 use super::ctx::CheckContext;
-use super::labels::{FieldPresence, PrivacyLabel, PrivacyLabels, SensitiveInfluence, accepts};
+use super::labels::{
+    FieldPresence, PrivacyLabel, PrivacyLabels, SensitiveInfluence, UnprotectedField, accepts,
+};
 use runi_model::contract::Mask;
 use runi_model::diagnostic::{Diagnostic, Place};
 use runi_model::diagnostics::privacy::{Leak, MaskProblem, sensitive_leak};
@@ -85,7 +87,7 @@ pub(crate) fn check_leaks(
         all.merge(col.presence());
         let accepts = |label: &PrivacyLabel| match (entry, field.flatten()) {
             (Some(entry), Some(field)) => accepts(&entry.binding.contract, field, label),
-            _ => Err("the sink has no contract, so the value is not masked".to_owned()),
+            _ => Err(UnprotectedField::NoContract),
         };
         shown.presences.extend(all.presences().map(|presence| {
             ShownPresence {
@@ -108,11 +110,9 @@ pub(crate) fn check_leaks(
             .or_else(|| {
                 let mut influencers = labels.iter();
                 influencers.find_map(|influencer| {
-                    influencer
-                        .field
-                        .labels
-                        .iter()
-                        .find_map(|label| Some((influencer, label, accepts(label).err()?)))
+                    influencer.field.labels.iter().find_map(|label| {
+                        Some((influencer, label, accepts(label).err()?.to_string()))
+                    })
                 })
             });
         // The rows may depend on a field whose values the readers see anyway.

@@ -4,22 +4,67 @@ use runi_model::scalar::Date;
 use runi_model::types::DataType;
 use serde_json::Value;
 
+/// Why a string is not a literal of a type.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LiteralError {
+    #[error("expected `true` or `false`")]
+    NotBoolean,
+    #[error("expected a number, such as `0.5`")]
+    NotFloat,
+    #[error("expected a whole number")]
+    NotInteger,
+    #[error("must be between {min} and {max}")]
+    OutOfRange { min: i128, max: i128 },
+    #[error("expected a decimal number, such as `12.50`")]
+    NotDecimal,
+    #[error("more than {scale} decimal places")]
+    ScaleExceeded { scale: usize },
+    #[error("more than {digits} digits before the decimal point")]
+    PrecisionExceeded { digits: usize },
+    #[error("expected one of {values}")]
+    NotInEnum { values: String },
+    #[error("expected `HH:MM:SS`")]
+    NotTime,
+    #[error("expected `YYYY-MM-DDTHH:MM:SS`")]
+    NotTimestamp,
+    #[error("expected `T` between date and time")]
+    MissingTimeSeparator,
+    #[error("expected an offset such as `+01:00` or `Z` after the time")]
+    InvalidOffset,
+    #[error("expected pairs of hexadecimal digits, such as `00ff`")]
+    NotHexadecimal,
+    #[error("expected a JSON array")]
+    NotArray,
+    #[error("expected a JSON object")]
+    NotObject,
+    #[error("unknown field `{name}`")]
+    UnknownField { name: String },
+    #[error("`{other}` is not of type `{ty}`")]
+    TypeMismatch { other: String, ty: DataType },
+    #[error("this type has no literals")]
+    UnsupportedType,
+    #[error("expected JSON, such as `{example}`")]
+    NotJson { example: &'static str },
+    #[error("{0}")]
+    Date(&'static str),
+}
+
 /// The canonical form of `text` as a value of type `ty`.
 ///
 /// # Errors
 /// A phrase that says which texts are valid.
-pub fn parse(text: &str, ty: &DataType) -> Result<String, String> {
+pub fn parse(text: &str, ty: &DataType) -> Result<String, LiteralError> {
     if let Some((min, max)) = ty.integer_bounds() {
         return integer(text, min, max);
     }
     match ty {
         DataType::Boolean => match text {
             "true" | "false" => Ok(text.to_owned()),
-            _ => Err("expected `true` or `false`".to_owned()),
+            _ => Err(LiteralError::NotBoolean),
         },
         DataType::Float32 | DataType::Float64 => match text.parse::<f64>() {
             Ok(value) if value.is_finite() => Ok(text.to_owned()),
-            _ => Err("expected a number, such as `0.5`".to_owned()),
+            _ => Err(LiteralError::NotFloat),
         },
         DataType::Decimal { precision, scale } => decimal(text, *precision, *scale),
         DataType::String => Ok(text.to_owned()),
@@ -27,86 +72,85 @@ pub fn parse(text: &str, ty: &DataType) -> Result<String, String> {
             if values.iter().any(|value| value == text) {
                 Ok(text.to_owned())
             } else {
-                Err(format!("expected one of {}", values.join(", ")))
+                Err(LiteralError::NotInEnum {
+                    values: values.join(", "),
+                })
             }
         }
         DataType::Date => text
             .parse::<Date>()
             .map(|date| date.to_string())
-            .map_err(str::to_owned),
+            .map_err(LiteralError::Date),
         DataType::Timestamp { .. } => timestamp(text),
         DataType::Time => time(text).map(|()| text.to_owned()),
         DataType::Json => match serde_json::from_str::<serde::de::IgnoredAny>(text) {
             Ok(_) => Ok(text.to_owned()),
-            Err(_) => Err("expected JSON, such as `{}`".to_owned()),
+            Err(_) => Err(LiteralError::NotJson { example: "{}" }),
         },
         DataType::Unknown => Ok(text.to_owned()),
-        _ => Err("this type has no literals".to_owned()),
+        _ => Err(LiteralError::UnsupportedType),
     }
 }
 
-fn integer(text: &str, min: i128, max: i128) -> Result<String, String> {
+fn integer(text: &str, min: i128, max: i128) -> Result<String, LiteralError> {
     match text.parse::<i128>() {
         Ok(value) if (min..=max).contains(&value) => Ok(value.to_string()),
-        Ok(_) => Err(format!("must be between {min} and {max}")),
-        Err(_) => Err("expected a whole number".to_owned()),
+        Ok(_) => Err(LiteralError::OutOfRange { min, max }),
+        Err(_) => Err(LiteralError::NotInteger),
     }
 }
 
-fn decimal(text: &str, precision: u8, scale: i8) -> Result<String, String> {
-    const EXPECTED: &str = "expected a decimal number, such as `12.50`";
+fn decimal(text: &str, precision: u8, scale: i8) -> Result<String, LiteralError> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (whole, rest) = digits.split_once('.').unwrap_or((digits, ""));
     let is_digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
     if (whole.is_empty() && rest.is_empty()) || !is_digits(whole) || !is_digits(rest) {
-        return Err(EXPECTED.to_owned());
+        return Err(LiteralError::NotDecimal);
     }
     let rest = rest.trim_end_matches('0');
     let whole = whole.trim_start_matches('0');
     let scale = usize::try_from(scale).unwrap_or(0);
     if rest.len() > scale {
-        return Err(format!("more than {scale} decimal places"));
+        return Err(LiteralError::ScaleExceeded { scale });
     }
     if whole.len() + scale > usize::from(precision) {
-        return Err(format!(
-            "more than {} digits before the decimal point",
-            usize::from(precision).saturating_sub(scale)
-        ));
+        return Err(LiteralError::PrecisionExceeded {
+            digits: usize::from(precision).saturating_sub(scale),
+        });
     }
     Ok(text.to_owned())
 }
 
-fn time(text: &str) -> Result<(), String> {
-    const EXPECTED: &str = "expected `HH:MM:SS`";
+fn time(text: &str) -> Result<(), LiteralError> {
     let (clock, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let mut parts = clock.split(':');
     for limit in [24_u32, 60, 60] {
-        let part = parts.next().ok_or(EXPECTED)?;
+        let part = parts.next().ok_or(LiteralError::NotTime)?;
         let is_valid = part.len() == 2
             && part.bytes().all(|b| b.is_ascii_digit())
             && part.parse::<u32>().is_ok_and(|n| n < limit);
         if !is_valid {
-            return Err(EXPECTED.to_owned());
+            return Err(LiteralError::NotTime);
         }
     }
     if parts.next().is_some()
         || fraction.is_empty()
         || !fraction.bytes().all(|b| b.is_ascii_digit())
     {
-        return Err(EXPECTED.to_owned());
+        return Err(LiteralError::NotTime);
     }
     Ok(())
 }
 
-fn timestamp(text: &str) -> Result<String, String> {
-    let date = text.get(..10).ok_or("expected `YYYY-MM-DDTHH:MM:SS`")?;
-    date.parse::<Date>().map_err(str::to_owned)?;
+fn timestamp(text: &str) -> Result<String, LiteralError> {
+    let date = text.get(..10).ok_or(LiteralError::NotTimestamp)?;
+    date.parse::<Date>().map_err(LiteralError::Date)?;
     let Some(rest) = text.get(10..).filter(|rest| !rest.is_empty()) else {
         return Ok(text.to_owned());
     };
     let rest = rest
         .strip_prefix(['T', ' '])
-        .ok_or("expected `T` between date and time")?;
+        .ok_or(LiteralError::MissingTimeSeparator)?;
     let clock = rest.strip_suffix('Z').unwrap_or(rest);
     let (clock, offset) = clock
         .rfind(['+', '-'])
@@ -124,7 +168,7 @@ fn timestamp(text: &str) -> Result<String, String> {
         .ok()
     };
     if !offset.is_empty() && (rest.ends_with('Z') || is_offset().is_none()) {
-        return Err("expected an offset such as `+01:00` or `Z` after the time".to_owned());
+        return Err(LiteralError::InvalidOffset);
     }
     Ok(text.to_owned())
 }
@@ -133,18 +177,15 @@ fn timestamp(text: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// A phrase that says which texts are valid.
-pub(crate) fn check_default(text: &str, ty: &DataType) -> Result<(), String> {
+pub(crate) fn check_default(text: &str, ty: &DataType) -> Result<(), LiteralError> {
     match ty {
         DataType::List(_) | DataType::Struct(_) | DataType::Map(..) => {
-            let value = serde_json::from_str(text).map_err(|_| {
-                format!(
-                    "expected JSON, such as `{}`",
-                    if matches!(ty, DataType::List(_)) {
-                        "[]"
-                    } else {
-                        "{}"
-                    }
-                )
+            let value = serde_json::from_str(text).map_err(|_| LiteralError::NotJson {
+                example: if matches!(ty, DataType::List(_)) {
+                    "[]"
+                } else {
+                    "{}"
+                },
             })?;
             check_json(&value, ty)
         }
@@ -154,7 +195,7 @@ pub(crate) fn check_default(text: &str, ty: &DataType) -> Result<(), String> {
 }
 
 /// Checks a JSON value against a type. Null is valid for every type.
-fn check_json(value: &Value, ty: &DataType) -> Result<(), String> {
+fn check_json(value: &Value, ty: &DataType) -> Result<(), LiteralError> {
     match (value, ty) {
         (Value::Null, _) | (_, DataType::Json) => Ok(()),
         (Value::Array(items), DataType::List(item)) => {
@@ -168,12 +209,14 @@ fn check_json(value: &Value, ty: &DataType) -> Result<(), String> {
                 let (_, ty) = parts
                     .iter()
                     .find(|(known, _)| known == name)
-                    .ok_or_else(|| format!("unknown field `{name}`"))?;
+                    .ok_or_else(|| LiteralError::UnknownField {
+                        name: name.to_owned(),
+                    })?;
                 check_json(value, ty)
             })
         }
-        (_, DataType::List(_)) => Err("expected a JSON array".to_owned()),
-        (_, DataType::Struct(_) | DataType::Map(..)) => Err("expected a JSON object".to_owned()),
+        (_, DataType::List(_)) => Err(LiteralError::NotArray),
+        (_, DataType::Struct(_) | DataType::Map(..)) => Err(LiteralError::NotObject),
         (Value::String(text), DataType::Binary) => check_hexadecimal(text),
         (Value::Bool(_), DataType::Boolean) => Ok(()),
         (Value::Number(number), ty) if ty.is_numeric() => parse(&number.to_string(), ty).map(drop),
@@ -183,16 +226,19 @@ fn check_json(value: &Value, ty: &DataType) -> Result<(), String> {
         {
             parse(text, ty).map(drop)
         }
-        (other, ty) => Err(format!("`{other}` is not of type `{ty}`")),
+        (other, ty) => Err(LiteralError::TypeMismatch {
+            other: other.to_string(),
+            ty: ty.clone(),
+        }),
     }
 }
 
-fn check_hexadecimal(text: &str) -> Result<(), String> {
+fn check_hexadecimal(text: &str) -> Result<(), LiteralError> {
     let is_valid = text.len().is_multiple_of(2) && text.bytes().all(|b| b.is_ascii_hexdigit());
     if is_valid {
         Ok(())
     } else {
-        Err("expected pairs of hexadecimal digits, such as `00ff`".to_owned())
+        Err(LiteralError::NotHexadecimal)
     }
 }
 

@@ -22,6 +22,10 @@ use runi_model::ir::{Brokers, ConnectorType, Location, POSTGRES, System, scheme}
 use runi_model::types::DataType;
 use std::collections::BTreeMap;
 
+/// The name in a `${name}` that the environment does not define.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct UndefinedVariable(pub(crate) String);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndpointKind {
     /// `@source`.
@@ -389,7 +393,7 @@ pub(crate) fn interpolate(
     text: &str,
     vars: &BTreeMap<String, WorkspaceVariable>,
     has_interval: bool,
-) -> Result<String, String> {
+) -> Result<String, UndefinedVariable> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     // A longer text is not a valid path, and a small file could otherwise describe gigabytes.
@@ -404,7 +408,7 @@ pub(crate) fn interpolate(
         match vars.get(name) {
             _ if has_interval && BOUNDS.contains(&name) => out.extend(["${", name, "}"]),
             Some(value) => out.push_str(&value.text),
-            None => return Err(name.to_owned()),
+            None => return Err(UndefinedVariable(name.to_owned())),
         }
         rest = tail;
     }

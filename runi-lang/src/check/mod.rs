@@ -111,7 +111,7 @@ pub use feature::{build_pipelines, check_feature, step_flows};
 pub use flow::StepFlows;
 pub use labeled::{LinkResolver, SensitiveColumns};
 pub(crate) use labels::labels_of;
-pub use literal::parse as parse_literal;
+pub use literal::{LiteralError, parse as parse_literal};
 pub use location::normalize_path;
 pub use paths::{ScenarioPaths, paths};
 pub(crate) use release::check_ends;

@@ -24,6 +24,12 @@ use runi_model::sql::{Bindings, ColumnRef, Dependence};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ViewKind {
+    Source,
+    Step,
+}
+
 /// A source or a step, as later steps see it.
 pub(crate) struct ScenarioView {
     pub(crate) name: String,
@@ -34,7 +40,13 @@ pub(crate) struct ScenarioView {
     pub(crate) is_broken: bool,
     pub(crate) node: NodeId,
     pub(crate) place: Place,
-    pub(crate) is_source: bool,
+    pub(crate) kind: ViewKind,
+}
+
+impl ScenarioView {
+    pub(crate) fn is_source(&self) -> bool {
+        self.kind == ViewKind::Source
+    }
 }
 
 pub(crate) struct ScenarioChecker<'w, 'a> {
@@ -180,7 +192,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
     pub(crate) fn source_names(&self) -> Vec<String> {
         self.views
             .iter()
-            .filter(|view| view.is_source)
+            .filter(|view| view.is_source())
             .map(|view| view.name.clone())
             .collect()
     }
@@ -247,7 +259,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         cols: Vec<TracedColumn>,
         rows: RowChoices,
         is_broken: bool,
-        is_source: bool,
+        kind: ViewKind,
     ) {
         let place = self.ctx.place(range);
         let first = self
@@ -266,7 +278,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             is_broken,
             node: self.next_id(),
             place,
-            is_source,
+            kind,
         });
     }
 
@@ -358,7 +370,14 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         }
         self.add_releases(&name, &source.releases);
         let range = source.name.as_ref().map_or(source.range, |name| name.range);
-        self.add_view(&name, range, cols.clone(), rows, entry.is_none(), true);
+        self.add_view(
+            &name,
+            range,
+            cols.clone(),
+            rows,
+            entry.is_none(),
+            ViewKind::Source,
+        );
         let column = if let Some(SinceArgument::Column(column)) = &endpoint.since {
             Some(column)
         } else {

@@ -201,7 +201,7 @@ fn narrower_types<'c>(
         let source = checker
             .views
             .iter()
-            .find(|view| view.is_source && view.name == origin.view)?;
+            .find(|view| view.is_source() && view.name == origin.view)?;
         Some(&find(&source.cols, &origin.column)?.column.ty)
     };
     std::iter::once(&col.column.ty).chain(col.origins.keys().filter_map(original))

@@ -10,7 +10,7 @@ use super::query::{TypedSelect, find_in, select, type_select};
 use super::release;
 use super::resolve::{apply_signature, find_definition};
 use super::rows::{TypedRows, type_rows};
-use super::scenario::{ScenarioChecker, ScenarioView};
+use super::scenario::{ScenarioChecker, ScenarioView, ViewKind};
 use super::sources;
 use crate::ast::{SpannedSql, StepBody, StepUse};
 use runi_model::contract::OnFail;
@@ -131,7 +131,7 @@ impl ScenarioChecker<'_, '_> {
             self.quarantine(&rows);
         }
         self.add_flow(step, input.filter(|_| !is_broken), &kind, &written);
-        self.add_view(name, range, cols.clone(), rows, is_broken, false);
+        self.add_view(name, range, cols.clone(), rows, is_broken, ViewKind::Step);
         self.step_views.push(self.views.len() - 1);
         self.add_node(name.to_owned(), &cols, kind, step.range);
         if let (Some(node), Some(entry)) = (self.nodes.last_mut(), contract) {

@@ -30,7 +30,7 @@ mod vocabulary;
 pub use completion::{Completion, Completions};
 pub use hover::HoverInfo;
 pub use outline::{LensAction, OutlineItem, OutlineKind, RunLens};
-pub use rename::RenameEdits;
+pub use rename::{RenameEdits, RenameError};
 
 use crate::lower::read_model;
 use crate::syntax::{self, FileKind};

@@ -7,7 +7,7 @@ use super::names::{OccurrenceRole, Symbol};
 use super::rename_field::FieldRename;
 use crate::ast::{ScenarioDef, SinkRoute};
 use crate::check::{StepKey, WorkspaceLookup};
-use crate::workspace::Report;
+use crate::workspace::{OpenError, Report};
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostic::{Diagnostic, Edit, Severity};
 use runi_model::name::snake_case;
@@ -15,6 +15,52 @@ use runi_model::sql::readable_name;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+/// Why a symbol cannot be renamed.
+#[derive(Debug, thiserror::Error)]
+pub enum RenameError {
+    #[error("put the cursor on the name of a contract, a field, a source or a step")]
+    NoSymbol,
+    #[error("this file is not part of a workspace, so the uses of the name are unknown")]
+    OutsideWorkspace,
+    #[error("a herd cannot be renamed here, because clusters know it by its name")]
+    Herd,
+    #[error(
+        "a computed column or a parameter cannot be renamed here; if a contract has it, rename its field there"
+    )]
+    ComputedColumn,
+    #[error("`{new}` cannot be a name; use letters, digits and `_`, and avoid the keywords of SQL")]
+    InvalidName { new: String },
+    #[error("another step has the name `{new}`; choose a different one")]
+    DuplicateStep { new: String },
+    #[error("correct {code} in {path} first, because it may hide a use: {message}")]
+    ExistingError {
+        code: String,
+        path: String,
+        message: String,
+    },
+    #[error("a `with` in {path} defines its own `{name}`; give that query another name first")]
+    Shadowed { path: String, name: String },
+    #[error("the name `{new}` would cause {code} in {path}: {message}")]
+    NewError {
+        new: String,
+        code: String,
+        path: String,
+        message: String,
+    },
+    #[error(
+        "{view} would get other columns; use `as` in its SQL, or rename the column in its step first"
+    )]
+    ChangesColumns { view: String },
+    #[error("`{scenario}` in {path} {reason}")]
+    BlockedByScenario {
+        scenario: String,
+        path: String,
+        reason: String,
+    },
+    #[error(transparent)]
+    Workspace(#[from] OpenError),
+}
 
 /// Ranges of one file with their new texts.
 pub(super) type TextReplacements = Vec<(TextRange, String)>;
@@ -32,28 +78,28 @@ impl WorkspaceAnalysis {
     ///
     /// # Errors
     /// The reason why it cannot be renamed.
-    pub fn renamable(&self, path: &str, offset: TextSize) -> Result<TextRange, String> {
+    pub fn renamable(&self, path: &str, offset: TextSize) -> Result<TextRange, RenameError> {
         self.rename_target(path, offset).map(|(_, range)| range)
     }
 
-    fn rename_target(&self, path: &str, offset: TextSize) -> Result<(Symbol, TextRange), String> {
+    fn rename_target(
+        &self,
+        path: &str,
+        offset: TextSize,
+    ) -> Result<(Symbol, TextRange), RenameError> {
         let name = self
             .document(path)
             .and_then(|document| document.name_at(offset));
-        let name =
-            name.ok_or("put the cursor on the name of a contract, a field, a source or a step")?;
+        let name = name.ok_or(RenameError::NoSymbol)?;
         if !self.current.workspace.has_file(path) {
-            return Err(
-                "this file is not part of a workspace, so the uses of the name are unknown"
-                    .to_owned(),
-            );
+            return Err(RenameError::OutsideWorkspace);
         }
         match &name.symbol {
-            Symbol::Herd(_) => Err("a herd cannot be renamed here, because clusters know it by its name".to_owned()),
-            Symbol::Column { .. } => {
-                Err("a computed column or a parameter cannot be renamed here; if a contract has it, rename its field there".to_owned())
+            Symbol::Herd(_) => Err(RenameError::Herd),
+            Symbol::Column { .. } => Err(RenameError::ComputedColumn),
+            Symbol::Contract(_) | Symbol::Field { .. } | Symbol::Step(_) | Symbol::View { .. } => {
+                Ok((name.symbol.clone(), name.range))
             }
-            Symbol::Contract(_) | Symbol::Field { .. } | Symbol::Step(_) | Symbol::View { .. } => Ok((name.symbol.clone(), name.range)),
         }
     }
 
@@ -66,26 +112,23 @@ impl WorkspaceAnalysis {
         path: &str,
         offset: TextSize,
         new: &str,
-    ) -> Result<RenameEdits, String> {
+    ) -> Result<RenameEdits, RenameError> {
         self.rename_target(path, offset)?;
         if readable_name(new) != new || new == "input" {
-            return Err(format!(
-                "`{new}` cannot be a name; use letters, digits and `_`, and avoid the keywords of SQL"
-            ));
+            return Err(RenameError::InvalidName {
+                new: new.to_owned(),
+            });
         }
         // The editor may not have told of all changes on disk.
-        let before = self
-            .current
-            .check(self.texts.clone(), &self.settings)
-            .map_err(|error| error.to_string())?;
+        let before = self.current.check(self.texts.clone(), &self.settings)?;
         let (symbol, _) = self.rename_target(path, offset)?;
         // A use could refer to the other step afterwards, without any error.
         if matches!(&symbol, Symbol::Step(key) if key.name != new)
             && !self.current.workspace.lookup().steps(new).is_empty()
         {
-            return Err(format!(
-                "another step has the name `{new}`; choose a different one"
-            ));
+            return Err(RenameError::DuplicateStep {
+                new: new.to_owned(),
+            });
         }
         let field = match &symbol {
             Symbol::Field { name, .. } if name == new => return Ok(RenameEdits::default()),
@@ -109,22 +152,19 @@ impl WorkspaceAnalysis {
         self.texts = originals;
         let actual = actual.unwrap_or_else(|panic| resume_unwind(panic));
         let restored = self.current.check(self.texts.clone(), &self.settings);
-        if let Some(found) = new_problem(
-            &before,
-            &restored.and(after).map_err(|error| error.to_string())?,
-        ) {
-            return Err(format!(
-                "the name `{new}` would cause {} in {}: {}",
-                found.code, found.place.path, found.message
-            ));
+        if let Some(found) = new_problem(&before, &restored.and(after)?) {
+            return Err(RenameError::NewError {
+                new: new.to_owned(),
+                code: found.code.clone(),
+                path: found.place.path.clone(),
+                message: found.message.clone(),
+            });
         }
         match expected
             .iter()
             .find(|(view, columns)| actual.get(*view) != Some(*columns))
         {
-            Some((view, _)) => Err(format!(
-                "{view} would get other columns; use `as` in its SQL, or rename the column in its step first"
-            )),
+            Some((view, _)) => Err(RenameError::ChangesColumns { view: view.clone() }),
             None => Ok(RenameEdits {
                 edits,
                 note: field.and_then(|field| field.note()),
@@ -139,7 +179,7 @@ impl WorkspaceAnalysis {
         symbol: &Symbol,
         field: Option<&FieldRename<'_>>,
         new: &str,
-    ) -> Result<(Vec<Edit>, BufferTexts), String> {
+    ) -> Result<(Vec<Edit>, BufferTexts), RenameError> {
         let (paths, names): (_, Vec<&str>) = match (field, symbol) {
             (Some(field), _) => (field.paths.clone(), field.contracts().collect()),
             (None, Symbol::Contract(name) | Symbol::Step(StepKey { name, .. })) => {
@@ -165,18 +205,20 @@ impl WorkspaceAnalysis {
             if let Some(error) = problems.iter().find(|found| found.is_error())
                 && (!own.is_empty() || names.iter().any(|name| document.text.contains(name)))
             {
-                return Err(format!(
-                    "correct {} in {path} first, because it may hide a use: {}",
-                    error.code, error.message
-                ));
+                return Err(RenameError::ExistingError {
+                    code: error.code.clone(),
+                    path: path.clone(),
+                    message: error.message.clone(),
+                });
             }
             if own.is_empty() {
                 continue;
             }
             if let Some(name) = document.shadowed(symbol, new, &own) {
-                return Err(format!(
-                    "a `with` in {path} defines its own `{name}`; give that query another name first"
-                ));
+                return Err(RenameError::Shadowed {
+                    path: path.clone(),
+                    name: name.to_string(),
+                });
             }
             own.sort_by_key(|(range, _)| (range.start(), range.end()));
             own.dedup();

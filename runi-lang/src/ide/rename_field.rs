@@ -6,7 +6,7 @@
 use super::WorkspaceAnalysis;
 use super::document::{EditorDocument, SqlWord, arguments, child_text, tag_name, tokens, words};
 use super::names::{Symbol, is_value};
-use super::rename::TextReplacements;
+use super::rename::{RenameError, TextReplacements};
 use super::scope::{SqlScope, VisibleTable};
 use crate::ast::{ScenarioDef, TagArgs};
 use crate::check::WorkspaceLookup;
@@ -153,15 +153,19 @@ impl<'a> FieldRename<'a> {
         found
     }
 
-    pub(super) fn edits(&self, document: &EditorDocument<'_>) -> Result<TextReplacements, String> {
+    pub(super) fn edits(
+        &self,
+        document: &EditorDocument<'_>,
+    ) -> Result<TextReplacements, RenameError> {
         let mut ranges = Vec::new();
         for scenario in self.scenarios(document) {
             let tables = document.tables(scenario, true);
             if let Some(reason) = self.obstacle(document, scenario, &tables) {
-                return Err(format!(
-                    "`{}` in {} {reason}",
-                    scenario.name.value, document.path
-                ));
+                return Err(RenameError::BlockedByScenario {
+                    scenario: scenario.name.value.clone(),
+                    path: document.path.to_owned(),
+                    reason,
+                });
             }
             ranges.extend(self.uses(document, scenario, &tables));
         }

@@ -7,27 +7,48 @@ use crate::ast::ItemSpans;
 use crate::lower::{Items, read_model};
 use rowan::TextRange;
 
+/// An invariant of the parser or formatter that an input violates.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SyntaxInvariantError {
+    #[error("the tree of {text:?} contains {tree:?}")]
+    NotLossless { text: String, tree: String },
+    #[error("{count} problems")]
+    TooManyProblems { count: usize },
+    #[error("{code} is outside the text")]
+    OutsideText { code: String },
+    #[error("{code} points at {range:?}")]
+    InvalidRange { code: String, range: TextRange },
+    #[error("not stable:\n{once}\n--- then ---\n{twice}")]
+    NotIdempotent { once: String, twice: String },
+    #[error("the meaning changed:\n{before}\n--- then ---\n{after}")]
+    MeaningChanged { before: String, after: String },
+}
+
 /// The tree contains the whole text, and the number of problems is bounded.
 ///
 /// # Errors
 /// Describes the violation.
-pub fn lossless(text: &str, kind: FileKind) -> Result<(), String> {
+pub fn lossless(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
     let parsed = parse(text, kind);
     if parsed.syntax().text() != text {
-        return Err(format!(
-            "the tree of {text:?} contains {:?}",
-            parsed.syntax().text().to_string()
-        ));
+        return Err(SyntaxInvariantError::NotLossless {
+            text: text.to_owned(),
+            tree: parsed.syntax().text().to_string(),
+        });
     }
     if parsed.problems.len() > MAX_PROBLEMS + 1 {
-        return Err(format!("{} problems", parsed.problems.len()));
+        return Err(SyntaxInvariantError::TooManyProblems {
+            count: parsed.problems.len(),
+        });
     }
     match parsed
         .problems
         .iter()
         .find(|problem| usize::from(problem.range().end()) > text.len())
     {
-        Some(problem) => Err(format!("{} is outside the text", problem.code())),
+        Some(problem) => Err(SyntaxInvariantError::OutsideText {
+            code: problem.code().to_owned(),
+        }),
         None => Ok(()),
     }
 }
@@ -36,7 +57,7 @@ pub fn lossless(text: &str, kind: FileKind) -> Result<(), String> {
 ///
 /// # Errors
 /// Describes the violation.
-pub fn lowers(text: &str, kind: FileKind) -> Result<(), String> {
+pub fn lowers(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
     let is_valid = |range: &TextRange| {
         text.get(usize::from(range.start())..usize::from(range.end()))
             .is_some()
@@ -54,7 +75,10 @@ pub fn lowers(text: &str, kind: FileKind) -> Result<(), String> {
             .chain(edits)
             .find(|range| !is_valid(range))
         {
-            return Err(format!("{} points at {range:?}", diagnostic.code));
+            return Err(SyntaxInvariantError::InvalidRange {
+                code: diagnostic.code.clone(),
+                range,
+            });
         }
     }
     Ok(())
@@ -64,17 +88,15 @@ pub fn lowers(text: &str, kind: FileKind) -> Result<(), String> {
 ///
 /// # Errors
 /// Describes the violation.
-pub fn formats(text: &str, kind: FileKind) -> Result<(), String> {
+pub fn formats(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
     let once = fmt::format(text, kind);
     let twice = fmt::format(&once, kind);
     if once != twice {
-        return Err(format!("not stable:\n{once}\n--- then ---\n{twice}"));
+        return Err(SyntaxInvariantError::NotIdempotent { once, twice });
     }
     let (before, after) = (meaning(text, kind), meaning(&once, kind));
     if before != after {
-        return Err(format!(
-            "the meaning changed:\n{before}\n--- then ---\n{after}"
-        ));
+        return Err(SyntaxInvariantError::MeaningChanged { before, after });
     }
     Ok(())
 }
@@ -83,7 +105,7 @@ pub fn formats(text: &str, kind: FileKind) -> Result<(), String> {
 ///
 /// # Errors
 /// Describes the violation.
-pub fn bytes(bytes: &[u8]) -> Result<(), String> {
+pub fn bytes(bytes: &[u8]) -> Result<(), SyntaxInvariantError> {
     let (text, _) = decode(bytes);
     for kind in [FileKind::Contract, FileKind::Feature] {
         lossless(&text, kind)?;

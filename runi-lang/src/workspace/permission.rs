@@ -5,6 +5,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
+/// A word that names no permission. It displays as what was expected instead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnknownPermission {
+    /// Similar names, in backticks.
+    suggestions: Vec<String>,
+}
+
+impl fmt::Display for UnknownPermission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.suggestions.as_slice() {
+            [only] => f.write_str(only),
+            several => write!(f, "one of {}", several.join(", ")),
+        }
+    }
+}
+
+impl std::error::Error for UnknownPermission {}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Permission {
     /// Also the scenarios, their releases and plans.
@@ -93,7 +111,7 @@ impl Permission {
     ///
     /// # Errors
     /// What to write instead of an unknown word.
-    pub fn named(word: &str) -> Result<&'static [Self], String> {
+    pub fn named(word: &str) -> Result<&'static [Self], UnknownPermission> {
         let single = GROUPS
             .iter()
             .flat_map(|(_, group)| *group)
@@ -121,10 +139,8 @@ impl Permission {
             .flatten()
             .map(|name| format!("`{name}`"))
             .collect();
-        Err(if quoted.len() == 1 {
-            quoted.concat()
-        } else {
-            format!("one of {}", quoted.join(", "))
+        Err(UnknownPermission {
+            suggestions: quoted,
         })
     }
 

@@ -74,6 +74,14 @@ fn can_hide_labels(error: &Diagnostic) -> bool {
         .any(|code| code.id == error.code)
 }
 
+/// The files whose errors prevent a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ErrorScope {
+    Workspace,
+    /// Only the files that the selected scenarios use.
+    UsedFiles,
+}
+
 impl Workspace {
     /// Finds the errors in `report` that prevent the selected scenarios from running. Without selectors, all scenarios are selected.
     ///
@@ -90,13 +98,12 @@ impl Workspace {
         selectors: &[String],
         keep_going: bool,
     ) -> Result<Runnable, SelectError> {
-        Ok(self.judge(
-            engine,
-            report,
-            &self.select(selectors)?,
-            selectors.is_empty(),
-            keep_going,
-        ))
+        let scope = if selectors.is_empty() {
+            ErrorScope::Workspace
+        } else {
+            ErrorScope::UsedFiles
+        };
+        Ok(self.build_runnable(engine, report, &self.select(selectors)?, scope, keep_going))
     }
 
     /// As [`Self::runnable`] without selectors and with `keep_going`, but it builds only the pipelines of these files, in the order of the files.
@@ -107,24 +114,24 @@ impl Workspace {
         report: &Report,
         paths: &BTreeSet<&str>,
     ) -> Runnable {
-        self.judge(
+        self.build_runnable(
             engine,
             report,
             &self
                 .scenarios()
                 .filter(|(path, _)| paths.contains(path))
                 .collect::<Vec<_>>(),
-            true,
+            ErrorScope::Workspace,
             true,
         )
     }
 
-    fn judge(
+    fn build_runnable(
         &self,
         engine: &dyn SqlEngine,
         report: &Report,
         selected: &[(&str, &ScenarioFacts)],
-        all_errors: bool,
+        scope: ErrorScope,
         keep_going: bool,
     ) -> Runnable {
         let pipelines = self.build(engine, selected);
@@ -143,7 +150,8 @@ impl Workspace {
             .collect();
         let is_complete = pipelines.len() + drafts.len() == selected.len();
         // If a scenario has no pipeline, all errors are shown, because any of them may be the cause.
-        let used_files = (!all_errors && is_complete).then(|| self.used_files(&features));
+        let used_files =
+            (scope == ErrorScope::UsedFiles && is_complete).then(|| self.used_files(&features));
         let has_other_labels = LazyCell::new(|| self.may_have_labels_outside(&features, report));
         let is_relevant = |diagnostic: &&Diagnostic| {
             used_files.as_ref().is_none_or(|used_files| {

@@ -8,7 +8,7 @@ const CONTRACT: &str = include_str!("syntax_data/trade.contract");
 const FEATURE: &str = include_str!("syntax_data/trades.dsl");
 
 fn holds(text: &str) -> Result<(), TestCaseError> {
-    properties::bytes(text.as_bytes()).map_err(TestCaseError::fail)
+    properties::bytes(text.as_bytes()).map_err(TestCaseError::from)
 }
 
 /// Parts for generating texts that look like Runi files.
@@ -110,7 +110,7 @@ proptest! {
 
     #[test]
     fn any_bytes_keep_the_properties(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        properties::bytes(&bytes).map_err(TestCaseError::fail)?;
+        properties::bytes(&bytes).map_err(TestCaseError::from)?;
     }
 
     #[test]

@@ -7,6 +7,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+/// A string that cannot be parsed as a [`Tolerance`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{0}` is not a valid tolerance")]
+pub struct InvalidTolerance(String);
+
 /// The value of `sink=` for the row counts of a run. A sink with this name takes precedence.
 pub const METRICS: &str = "metrics";
 
@@ -106,7 +111,7 @@ impl Tolerance {
     ///
     /// # Errors
     /// The message says why the text is not a valid tolerance.
-    pub fn with_column(item: &str) -> Result<(Option<&str>, Self), String> {
+    pub fn with_column(item: &str) -> Result<(Option<&str>, Self), InvalidTolerance> {
         let (column, amount) = item
             .rsplit_once(':')
             .map_or((None, item), |(column, amount)| {
@@ -128,9 +133,9 @@ impl Tolerance {
 }
 
 impl FromStr for Tolerance {
-    type Err = String;
+    type Err = InvalidTolerance;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, InvalidTolerance> {
         let number = |text: &str| {
             text.parse::<f64>()
                 .ok()
@@ -142,7 +147,7 @@ impl FromStr for Tolerance {
                 .map(Self::Absolute)
                 .or_else(|| text.parse().ok().map(Self::Time)),
         };
-        found.ok_or_else(|| format!("`{text}` is not a valid tolerance"))
+        found.ok_or_else(|| InvalidTolerance(text.to_owned()))
     }
 }
 
@@ -157,9 +162,9 @@ impl fmt::Display for Tolerance {
 }
 
 impl TryFrom<String> for Tolerance {
-    type Error = String;
+    type Error = InvalidTolerance;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidTolerance> {
         text.parse()
     }
 }

@@ -24,7 +24,7 @@ mod write_mode;
 pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::System;
 pub use follower::DELETED_FIELD;
-pub use golden::{GoldenMode, GoldenNode, METRICS, SyntheticNode, Tolerance};
+pub use golden::{GoldenMode, GoldenNode, InvalidTolerance, METRICS, SyntheticNode, Tolerance};
 pub use kafka::{Brokers, KAFKA, MessageFormat, Topic};
 pub use location::{
     Compression, Csv, Format, Location, OBJECT_SCHEMES, POSTGRES, RecordFormat, database,

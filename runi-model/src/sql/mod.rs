@@ -208,6 +208,14 @@ pub struct SqlError {
     pub help: Option<String>,
 }
 
+/// Why a minimum group size cannot be applied to a `select`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct MinGroupError {
+    /// The query planner's explanation, as a full clause.
+    pub reason: String,
+}
+
 /// Types SQL. Implementations are pure: equal arguments give equal results.
 pub trait SqlEngine: Send + Sync + std::fmt::Debug {
     /// The name and version of the engine, which are part of every cache key.
@@ -238,14 +246,14 @@ pub trait SqlEngine: Send + Sync + std::fmt::Debug {
     /// Checks that a `select` without errors can leave out small groups. Returns the columns that tell the members of a group apart.
     ///
     /// # Errors
-    /// When it has no groups, or no such column, as a main clause.
+    /// When it has no groups, or no such column.
     fn check_min_group(
         &self,
         sql: &str,
         views: &[(String, Schema)],
         bindings: &Bindings,
         floor: &MinGroup,
-    ) -> Result<Vec<ColumnRef>, String>;
+    ) -> Result<Vec<ColumnRef>, MinGroupError>;
 
     /// Checks that a `select` without errors gives the same rows in the batches of a stream as in one batch.
     ///

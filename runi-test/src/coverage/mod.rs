@@ -13,6 +13,7 @@ mod sight;
 
 use crate::capture::capture;
 use crate::case::TestCase;
+use crate::error::TestError;
 use crate::parallel;
 use crate::suite::{Definition, Selection, Suite, Test};
 use plan::CoveragePlan;
@@ -217,7 +218,7 @@ impl Coverage {
             plan.counters.retain(|(item, counter)| TestVisibility::of(&test.definition).covers(&case.pipeline, item, counter));
             Ok((case, plan))
         });
-        let counted = parallel::map(jobs, |job: Result<(TestCase, CoveragePlan), String>| {
+        let counted = parallel::map(jobs, |job: Result<(TestCase, CoveragePlan), TestError>| {
             job.and_then(|(case, plan)| count(&case, plan))
         });
 
@@ -323,11 +324,11 @@ impl ItemTally {
 }
 
 /// The rows of one test for each item.
-fn count(case: &TestCase, plan: CoveragePlan) -> Result<Vec<(Item, Option<u64>)>, String> {
+fn count(case: &TestCase, plan: CoveragePlan) -> Result<Vec<(Item, Option<u64>)>, TestError> {
     // The copy of a `select` may evaluate a condition for rows that the original skips, and fail.
     let captured = capture(&plan.variant(&case.pipeline, true), &case.inputs)
         .or_else(|_| capture(&plan.variant(&case.pipeline, false), &case.inputs));
-    let captured = captured.map_err(|error| error.to_string())?;
+    let captured = captured?;
     let counters = plan
         .counters
         .into_iter()

@@ -6,6 +6,7 @@
 mod ordered;
 mod text;
 
+use crate::error::TestError;
 use crate::rules::compile_rules;
 use crate::table::TestTable;
 use arrow::array::{Array, ArrayRef, RecordBatch};
@@ -35,7 +36,7 @@ pub struct ExampleSource<'a> {
 ///
 /// # Errors
 /// The contract lacks a column of the example, or no valid values were found for a field, so that the example has to include it.
-pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), String> {
+pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
     let mut references = Vec::new();
     for (at, source) in sources.iter_mut().enumerate() {
         let Some(contract) = source.contract else {
@@ -47,10 +48,10 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), String> {
             .iter()
             .find(|column| contract.field(column).is_none())
         {
-            return Err(format!(
-                "contract `{}` has no field `{unknown}`",
-                contract.name
-            ));
+            return Err(TestError::UnknownField {
+                contract: contract.name.clone(),
+                unknown: unknown.clone(),
+            });
         }
         let omitted: Vec<&Field> = contract
             .fields
@@ -106,7 +107,7 @@ fn add_reference(
     at: usize,
     field: &Field,
     known: &[String],
-) -> Result<(), String> {
+) -> Result<(), TestError> {
     let Some(ExampleSource {
         contract: Some(contract),
         table,
@@ -144,7 +145,7 @@ fn add_column(
     field: &Field,
     omitted: &[&Field],
     table: &mut TestTable,
-) -> Result<(), String> {
+) -> Result<(), TestError> {
     let rows = table.rows.len();
     if !is_needed(contract, field) || rows == 0 {
         push_column(table, field, std::iter::repeat_n(None, rows));
@@ -178,16 +179,17 @@ fn add_column(
     Ok(())
 }
 
-fn too_few(contract: &Contract, field: &Field, found: usize, rows: usize) -> String {
+fn too_few(contract: &Contract, field: &Field, found: usize, rows: usize) -> TestError {
     let found = match found {
         0 => "no valid value was found".to_owned(),
         1 => format!("only one valid value was found for {rows} rows"),
         several => format!("only {several} different valid values were found for {rows} rows"),
     };
-    format!(
-        "the example omits `{}` of `{}`, but {found}: add the column to its table",
-        field.name, contract.name
-    )
+    TestError::TooFewValues {
+        field: field.name.clone(),
+        contract: contract.name.clone(),
+        found,
+    }
 }
 
 /// Whether null is invalid.
@@ -208,15 +210,14 @@ fn is_unique(contract: &Contract, field: &Field) -> bool {
 }
 
 /// Up to `wanted` distinct valid values of a field, the simplest first.
-fn values(field: &Field, wanted: usize) -> Result<Vec<String>, String> {
+fn values(field: &Field, wanted: usize) -> Result<Vec<String>, TestError> {
     let mut alone = field.clone();
     alone.rules.unique = None;
     let alone = Contract {
         fields: vec![alone],
         ..Contract::new("Alone")
     };
-    let (schema, rules) =
-        compile_rules(&alone, RunClock(chrono::Utc::now())).map_err(|error| error.to_string())?;
+    let (schema, rules) = compile_rules(&alone, RunClock(chrono::Utc::now()))?;
     let mut candidates = candidates(field, wanted)?;
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
     let mut remaining = MAX_CANDIDATES.saturating_mul(wanted.saturating_add(10));
@@ -244,7 +245,7 @@ fn values(field: &Field, wanted: usize) -> Result<Vec<String>, String> {
 
 type CandidateValues = Box<dyn Iterator<Item = String>>;
 
-fn candidates(field: &Field, wanted: usize) -> Result<CandidateValues, String> {
+fn candidates(field: &Field, wanted: usize) -> Result<CandidateValues, TestError> {
     let fixed = |values: &[&str]| {
         values
             .iter()
@@ -273,10 +274,9 @@ fn are_valid(
     texts: &[String],
     schema: &SchemaRef,
     rules: &ContractRules,
-) -> Result<Vec<bool>, String> {
+) -> Result<Vec<bool>, TestError> {
     let ty = schema.field(0).data_type();
-    let Some((values, failed)) = plain::values(ty, texts.iter().map(|text| Some(text.as_str())))
-        .map_err(|error| error.to_string())?
+    let Some((values, failed)) = plain::values(ty, texts.iter().map(|text| Some(text.as_str())))?
     else {
         return Ok(vec![false; texts.len()]);
     };
@@ -284,24 +284,17 @@ fn are_valid(
         .into_iter()
         .map(|rows| CellFailures { column: 0, rows })
         .collect();
-    let batch = RecordBatch::try_new(SchemaRef::clone(schema), vec![values])
-        .map_err(|error| error.to_string())?;
-    let verdicts = rules
-        .evaluate(&batch, &failures)
-        .map_err(|error| error.to_string())?;
+    let batch = RecordBatch::try_new(SchemaRef::clone(schema), vec![values])?;
+    let verdicts = rules.evaluate(&batch, &failures)?;
     Ok((0..texts.len())
         .map(|row| verdicts.broken(row).next().is_none())
         .collect())
 }
 
 /// Converts generated values, which are never null, to text.
-fn to_texts(values: &ArrayRef) -> Result<Vec<String>, String> {
+fn to_texts(values: &ArrayRef) -> Result<Vec<String>, TestError> {
     debug_assert_eq!(values.null_count(), 0);
-    Ok(plain::texts(values)
-        .map_err(|error| error.to_string())?
-        .into_iter()
-        .flatten()
-        .collect())
+    Ok(plain::texts(values)?.into_iter().flatten().collect())
 }
 
 #[cfg(test)]

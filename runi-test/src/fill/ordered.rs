@@ -1,6 +1,7 @@
 //! Generates candidates for numbers, dates, times and timestamps.
 
 use super::to_texts;
+use crate::error::TestError;
 use crate::synth::scale::{IntegerScale, from_integers, scale};
 use arrow::array::{ArrayRef, Float64Array};
 use arrow::compute::cast;
@@ -13,29 +14,28 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// The bounds of the range are invalid for the type. The compiler reports those.
-pub(super) fn candidates(field: &Field, wanted: usize) -> Result<Vec<String>, String> {
+pub(super) fn candidates(field: &Field, wanted: usize) -> Result<Vec<String>, TestError> {
     let ty = to_arrow(&field.ty);
     let bounds = field
         .rules
         .range
         .as_ref()
         .map(|range| Bounds::parse(range, &ty))
-        .transpose()
-        .map_err(|error| error.to_string())?;
+        .transpose()?;
     let Some(scale) = scale(&field.ty) else {
         let (lo, hi) = match bounds {
             Some(Bounds::Float { lo, hi }) => (lo, hi),
             _ => (f64::NEG_INFINITY, f64::INFINITY),
         };
         let floats: ArrayRef = Arc::new(Float64Array::from(floats(lo, hi, wanted)));
-        return to_texts(&cast(&floats, &ty).map_err(|error| error.to_string())?);
+        return to_texts(&cast(&floats, &ty)?);
     };
     let (lo, hi) = match bounds {
         Some(Bounds::Whole { lo, hi }) => (lo, hi),
         _ => (i128::MIN, i128::MAX),
     };
     let values = spread(&scale, lo, hi, wanted).into_iter().map(Some);
-    to_texts(&from_integers(values, &ty).map_err(|error| error.to_string())?)
+    to_texts(&from_integers(values, &ty)?)
 }
 
 /// Values between the bounds, from `scale.start` or the nearest valid value. If the range is too small for `scale.step`, the step is 1.

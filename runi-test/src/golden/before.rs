@@ -5,6 +5,7 @@
 use super::GoldenProblem;
 use crate::capture::CaptureError;
 use crate::diff::compare;
+use crate::error::TestError;
 use crate::limits::{read_output, run_limited};
 use crate::pipelines::{self, location};
 use crate::table::{TableError, TestTable};
@@ -52,9 +53,15 @@ impl InitialRows {
 
     /// # Errors
     /// The file cannot be read, or the table could not have its rows.
-    pub(crate) fn read(root: &Path, path: &str, sink: &SinkNode) -> Result<Self, String> {
+    pub(crate) fn read(root: &Path, path: &str, sink: &SinkNode) -> Result<Self, TestError> {
         let refuse = |line: Option<usize>, message: String| {
-            GoldenProblem::new(&BAD_BEFORE, path, line, message, HELP).to_string()
+            TestError::InvalidInitialRows(GoldenProblem::new(
+                &BAD_BEFORE,
+                path,
+                line,
+                message,
+                HELP,
+            ))
         };
         let arrow_schema = to_arrow_schema(&schema(sink));
         let (table, lines) =

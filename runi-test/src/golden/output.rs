@@ -1,6 +1,7 @@
 //! The rows that a golden is compared with: those of a sink, of the quarantine, or the counts of the run.
 
 use crate::capture::CapturedRun;
+use crate::error::TestError;
 use arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 use arrow::compute::{SortColumn, concat_batches, lexsort_to_indices, take_record_batch};
 use arrow::error::ArrowError;
@@ -17,7 +18,10 @@ pub(super) struct GoldenOutput {
     pub(super) left_out: Vec<String>,
 }
 
-pub(super) fn output(golden: &GoldenNode, captured: &CapturedRun) -> Result<GoldenOutput, String> {
+pub(super) fn output(
+    golden: &GoldenNode,
+    captured: &CapturedRun,
+) -> Result<GoldenOutput, TestError> {
     let (all, key) = match captured.sinks.get(&golden.sink) {
         Some((schema, batches)) => (
             concat_batches(schema, batches),
@@ -27,9 +31,13 @@ pub(super) fn output(golden: &GoldenNode, captured: &CapturedRun) -> Result<Gold
             metrics(&captured.record.stages),
             vec!["stage".to_owned(), "metric".to_owned()],
         ),
-        None => return Err(format!("unknown sink `{}`", golden.sink)),
+        None => {
+            return Err(TestError::UnknownGoldenSink {
+                sink: golden.sink.clone(),
+            });
+        }
     };
-    let all = all.map_err(|error| error.to_string())?;
+    let all = all?;
     let names: Vec<String> = all
         .schema()
         .fields()
@@ -45,12 +53,11 @@ pub(super) fn output(golden: &GoldenNode, captured: &CapturedRun) -> Result<Gold
         .chain(&mode.ignored)
         .find(|name| !names.contains(name))
     {
-        let code = runi_model::diagnostics::names::UNKNOWN_COLUMN.id;
-        return Err(format!(
-            "{code}: unknown column `{name}` in `{}`; its columns are {}",
-            golden.sink,
-            quoted_list(&names)
-        ));
+        return Err(TestError::UnknownColumn {
+            name: name.clone(),
+            sink: golden.sink.clone(),
+            columns: quoted_list(&names),
+        });
     }
     // The id of the run in the quarantine is always different.
     let is_compared = |name: &String| {
@@ -60,7 +67,7 @@ pub(super) fn output(golden: &GoldenNode, captured: &CapturedRun) -> Result<Gold
         .filter(|at| is_compared(&names[*at]))
         .collect();
     if columns.is_empty() {
-        return Err("the golden compares no column; change `columns=` or `ignore=`".to_owned());
+        return Err(TestError::NoComparedColumns);
     }
     let key = if mode.key.is_empty() {
         key
@@ -79,7 +86,7 @@ pub(super) fn output(golden: &GoldenNode, captured: &CapturedRun) -> Result<Gold
         .filter(|name| !is_compared(name))
         .collect();
     Ok(GoldenOutput {
-        rows: rows.map_err(|error| error.to_string())?,
+        rows: rows?,
         key,
         left_out,
     })

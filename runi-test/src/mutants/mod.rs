@@ -32,6 +32,7 @@ pub(crate) use contracts::without_comments;
 pub use report::{MutantCounts, Report, Survivor, Untested};
 
 use crate::case::TestCase;
+use crate::error::TestError;
 use crate::fingerprint::Fingerprint;
 use crate::parallel;
 use crate::partition::Partition;
@@ -244,7 +245,7 @@ impl<'a> Mutants<'a> {
     ///
     /// # Errors
     /// A file cannot be read or written. This must not count as a test that notices a mutant.
-    pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<Report, String> {
+    pub fn run(self, progress: &(dyn Fn() + Sync)) -> Result<Report, TestError> {
         let Self {
             suite,
             subjects,
@@ -468,7 +469,7 @@ fn judge(
     subjects: &[MutationSubject],
     tests: &BTreeMap<usize, BaselineTest>,
     effects: &BTreeMap<usize, MutationEffect>,
-) -> Result<MutantVerdict, String> {
+) -> Result<MutantVerdict, TestError> {
     if effects.values().all(|effect| !effect.matters) {
         return Ok(MutantVerdict::Equivalent);
     }
@@ -494,7 +495,7 @@ fn judge(
         match test.case.run_mutant(pipeline, contracts) {
             Outcome::Passed => {}
             Outcome::Broken { message } if message.starts_with(IO_FAILED.id) => {
-                return Err(message);
+                return Err(TestError::MutantIo(message));
             }
             // The engine cannot plan it.
             Outcome::Broken { message } if message.starts_with(ENGINE_FAILED.id) => {

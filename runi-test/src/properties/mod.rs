@@ -21,6 +21,7 @@ pub(crate) use intent::DeclaredIntent;
 pub use propose::{ExampleProposal, Proposals};
 
 use crate::capture::CaptureError;
+use crate::error::TestError;
 use crate::report::Outcome;
 use crate::table::TestTable;
 use checks::{PipelineProperty, PropertyChecker, PropertyResult, PropertyViolation};
@@ -84,7 +85,7 @@ pub(crate) fn check(
     pipeline: &Pipeline,
     intent: &DeclaredIntent,
     settings: Settings,
-) -> Result<Outcome, String> {
+) -> Result<Outcome, TestError> {
     let sources = SyntheticSource::all(pipeline)?;
     let samples = samples(pipeline, &sources, settings)?;
     let others = samples
@@ -105,7 +106,7 @@ pub(crate) fn check(
             Err(error) => match checker.failure(error) {
                 // The test must not pass if nothing was checked, and each further sample would be as slow.
                 Err(error) if number == 0 || matches!(error, CaptureError::TooSlow { .. }) => {
-                    return Err(error.to_string());
+                    return Err(error.into());
                 }
                 result => results.push((PipelineProperty::Rules, result)),
             },

@@ -9,6 +9,7 @@ use super::source::{SyntheticSource, remove_orphans};
 use super::sql::{names, with_clock};
 use crate::capture::{CapturedRun, INVALID, capture};
 use crate::coverage::{Coverage, Item};
+use crate::error::TestError;
 use crate::suite::{Definition, Selection, Suite, Test};
 use crate::table::TestTable;
 use chrono::{TimeDelta, Utc};
@@ -82,7 +83,7 @@ impl Proposals {
         pipeline: &Pipeline,
         settings: Settings,
         open: &mut BTreeSet<Item>,
-    ) -> Result<(), String> {
+    ) -> Result<(), TestError> {
         let feature = suite.workspace.feature(&pipeline.origin.path);
         let scenario = feature
             .iter()

@@ -6,6 +6,7 @@
 use super::Settings;
 use super::source::{SampleCell, SyntheticSource, connect, fit, is_printable, remove_orphans};
 use super::sql::{ResolvedToken, SqlHints};
+use crate::error::TestError;
 use crate::synth::random::{derive, index};
 use crate::synth::scale::{from_integers, scale, to_integers};
 use crate::synth::{Generator, Options, SynthError};
@@ -52,7 +53,7 @@ pub(super) fn samples(
     pipeline: &Pipeline,
     sources: &[SyntheticSource],
     settings: Settings,
-) -> Result<Vec<InputSample>, String> {
+) -> Result<Vec<InputSample>, TestError> {
     let fields: Vec<&str> = sources
         .iter()
         .flat_map(|source| &source.contract.fields)
@@ -184,7 +185,7 @@ fn remove_future(pipeline: &Pipeline, sources: &[SyntheticSource], sample: &mut 
 fn generate(
     sources: &[SyntheticSource],
     settings: Settings,
-) -> Result<(Vec<TestTable>, Vec<TestTable>), String> {
+) -> Result<(Vec<TestTable>, Vec<TestTable>), TestError> {
     let entry = |source: &SyntheticSource| ContractEntry {
         binding: Arc::new(ContractBinding {
             contract: source.contract.clone(),
@@ -227,9 +228,9 @@ fn generate(
                     options.rows = options.rows * 3 / 4
                 }
                 Err(SynthError::Contract(problem)) => {
-                    return Err(format!("{}: {}", problem.code, problem.message));
+                    return Err(TestError::SyntheticContract(problem));
                 }
-                Err(error) => return Err(error.to_string()),
+                Err(SynthError::Engine(error)) => return Err(error.into()),
             }
         };
         options.rows_of.insert(name.clone(), options.rows);

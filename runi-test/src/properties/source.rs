@@ -1,5 +1,6 @@
 //! The rows of a source as text, and changes of their cells that keep its contract.
 
+use crate::error::TestError;
 use crate::rules::{compile_rules, explicit};
 use crate::table::{TestRow, TestTable};
 use arrow::array::RecordBatch;
@@ -26,13 +27,16 @@ pub(super) struct SyntheticSource {
 
 impl SyntheticSource {
     /// The sources of a scenario, except for `type=previous`.
-    pub(super) fn all(pipeline: &Pipeline) -> Result<Vec<Self>, String> {
+    pub(super) fn all(pipeline: &Pipeline) -> Result<Vec<Self>, TestError> {
         let mut found = Vec::new();
         for (node, source) in pipeline.sources() {
-            let binding = source
-                .contract
-                .as_ref()
-                .ok_or_else(|| format!("the source `{}` has no contract", node.name))?;
+            let binding =
+                source
+                    .contract
+                    .as_ref()
+                    .ok_or_else(|| TestError::SourceWithoutContract {
+                        name: node.name.clone(),
+                    })?;
             found.extend((!source.previous).then_some((&node.name, &binding.contract)));
         }
         let source = |(name, contract): &(&String, &Contract)| {
@@ -51,8 +55,7 @@ impl SyntheticSource {
                 .fields
                 .iter_mut()
                 .for_each(|field| field.rules.unique = None);
-            let (schema, rules) = compile_rules(&of_row, RunClock(chrono::Utc::now()))
-                .map_err(|error| error.to_string())?;
+            let (schema, rules) = compile_rules(&of_row, RunClock(chrono::Utc::now()))?;
             Ok(Self {
                 name: (*name).clone(),
                 contract,

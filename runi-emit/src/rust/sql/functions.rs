@@ -1,9 +1,9 @@
 //! The functions, aggregates and window functions that give Runi's answers in the crate.
 
 use super::{DataFusionScope, constant, is_float, is_time, number, typed};
-use crate::EmitResult;
 use crate::translate::{PERIODS, bare, is_nested};
-use runi_engine::sql::resolved::{Aggregate, Scalar, SortKey};
+use crate::{EmitResult, Unsupported};
+use runi_engine::sql::resolved::{Aggregate, Scalar, SortKey, Window};
 use runi_model::types::DataType;
 
 /// Runi uses them as they are, for values that are not lists or structs.
@@ -36,16 +36,17 @@ impl DataFusionScope<'_> {
 
     pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> EmitResult<String> {
         let refused = || {
-            format!(
+            Unsupported::new(format!(
                 "the call `{name}({})`",
                 args.iter()
                     .map(|arg| arg.ty.to_string())
                     .collect::<Vec<_>>()
                     .join(", ")
-            )
+            ))
         };
-        let plain =
-            |name: &str| Ok::<_, String>(format!("{name}({})", self.list(args, Self::scalar)?));
+        let plain = |name: &str| {
+            Ok::<_, Unsupported>(format!("{name}({})", self.list(args, Self::scalar)?))
+        };
         Ok(match (name, args) {
             ("not", [value]) => format!("(not {})", self.scalar(value)?),
             ("negative", [value]) if ty.is_numeric() => format!("(- {})", self.scalar(value)?),
@@ -111,7 +112,7 @@ impl DataFusionScope<'_> {
 
     pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> EmitResult<String> {
         let name = call.name.as_str();
-        let refused = || format!("this call of `{name}`");
+        let refused = || Unsupported::new(format!("this call of `{name}`"));
         let order = if call.order.is_empty() {
             String::new()
         } else {
@@ -147,7 +148,7 @@ impl DataFusionScope<'_> {
             } else {
                 self.compared(value)?
             };
-            Ok::<_, String>(
+            Ok::<_, Unsupported>(
                 filter
                     .as_ref()
                     .filter(|_| value.can_fail)
@@ -211,7 +212,9 @@ impl DataFusionScope<'_> {
             || window.frame.starts_with("range")
                 && window.frame.contains(|c: char| c.is_ascii_digit())
         {
-            return Err("`distinct` or a `range` with an offset in a window function".to_owned());
+            return Err(Unsupported::new(
+                "`distinct` or a `range` with an offset in a window function",
+            ));
         }
         let clauses = [
             ("partition by ", self.list(&window.partition, Self::key)?),

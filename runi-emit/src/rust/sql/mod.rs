@@ -9,7 +9,7 @@ pub(super) use select::query;
 
 use crate::dialect::second_digits;
 use crate::translate::{bare, case, chain, constant, is_float, is_nested, is_time, parts};
-use crate::{EmitResult, quote};
+use crate::{EmitResult, Unsupported, quote};
 use runi_engine::sql::resolved::{Scalar, ScalarKind, resolve_expr};
 use runi_model::schema::Schema;
 use runi_model::sql::Bindings;
@@ -75,7 +75,7 @@ pub(super) fn over(scalar: &Scalar, columns: &[String]) -> EmitResult<String> {
 /// A name only gets quotes if it needs them.
 pub(super) fn name(name: &str) -> EmitResult<String> {
     if name.is_empty() || quote::one_line(name) != name {
-        return Err(format!("the name {name:?}"));
+        return Err(Unsupported::new(format!("the name {name:?}")));
     }
     let is_word = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -115,7 +115,11 @@ fn type_name(ty: &DataType) -> EmitResult<String> {
             unit,
             zone: Some(zone),
         } if zone == "UTC" => return Ok(format!("timestamptz({})", second_digits(*unit))),
-        _ => return Err(format!("the type `{ty}` in an expression")),
+        _ => {
+            return Err(Unsupported::new(format!(
+                "the type `{ty}` in an expression"
+            )));
+        }
     }
     .to_owned())
 }
@@ -142,7 +146,7 @@ pub(super) fn literal(text: Option<&str>, ty: &DataType) -> EmitResult<String> {
             }
         }
         Some(text) if text.starts_with(['+', '-']) && !ty.is_numeric() => {
-            Err(format!("the year of `{text}`"))
+            Err(Unsupported::new(format!("the year of `{text}`")))
         }
         Some(text) => typed(&quote::text(text), ty),
     }
@@ -165,7 +169,7 @@ impl DataFusionScope<'_> {
                 .get(*depth)
                 .and_then(|columns| columns.get(*index))
                 .cloned()
-                .ok_or("this column of an outer query")?,
+                .ok_or(Unsupported::new("this column of an outer query"))?,
             ScalarKind::Literal(text) => literal(text.as_deref(), ty)?,
             ScalarKind::Cast(value) => self.cast("", value, ty)?,
             ScalarKind::TryCast(value) => self.cast("try_", value, ty)?,
@@ -181,11 +185,13 @@ impl DataFusionScope<'_> {
             ScalarKind::Subquery(query) => self.single_value(query)?,
             // DataFusion only knows whether a row was found, and not whether the result is null.
             ScalarKind::Exists(_) | ScalarKind::In(..) => {
-                return Err("`exists` or `in (select …)` in this place".to_owned());
+                return Err(Unsupported::new(
+                    "`exists` or `in (select …)` in this place",
+                ));
             }
         };
         if sql.len() > MAX_LENGTH {
-            Err("an expression of this size".to_owned())
+            Err(Unsupported::new("an expression of this size"))
         } else {
             Ok(sql)
         }
@@ -201,7 +207,7 @@ impl DataFusionScope<'_> {
             || is_nested(from)
             || is_time(to) && from.is_numeric());
         if !is_known || *to == DataType::Time && !prefix.is_empty() {
-            return Err(format!("a cast from `{from}` to `{to}`"));
+            return Err(Unsupported::new(format!("a cast from `{from}` to `{to}`")));
         }
         Ok(format!("{prefix}{}", typed(&sql, to)?))
     }
@@ -209,7 +215,7 @@ impl DataFusionScope<'_> {
     /// A value that is compared with others. DataFusion has no consistent order for lists and structs.
     fn compared(&self, scalar: &Scalar) -> EmitResult<String> {
         if is_nested(&scalar.ty) {
-            Err("a comparison of lists or structs".to_owned())
+            Err(Unsupported::new("a comparison of lists or structs"))
         } else {
             self.scalar(scalar)
         }
@@ -250,14 +256,22 @@ impl DataFusionScope<'_> {
             "+" | "-" if is_time(&left.ty) && right.ty == DataType::Interval => {
                 format!(
                     "interval {}",
-                    quote::text(constant(right).ok_or("an interval that is not a constant")?)
+                    quote::text(
+                        constant(right)
+                            .ok_or(Unsupported::new("an interval that is not a constant"))?
+                    )
                 )
             }
             "-" if left.ty == DataType::Date && right.ty == DataType::Date => self.scalar(right)?,
             "||" | "~" | "!~" | "~*" | "!~*" if left.ty.is_textual() && right.ty.is_textual() => {
                 self.scalar(right)?
             }
-            _ => return Err(format!("`{op}` between `{}` and `{}`", left.ty, right.ty)),
+            _ => {
+                return Err(Unsupported::new(format!(
+                    "`{op}` between `{}` and `{}`",
+                    left.ty, right.ty
+                )));
+            }
         };
         Ok(format!("({} {op} {right})", self.compared(left)?))
     }

@@ -2,9 +2,9 @@
 
 use super::functions::direction;
 use super::{DataFusionScope, name, parts, typed};
-use crate::EmitResult;
 use crate::quote::indented;
 use crate::translate::{SelectClause, all_of, bare, chain, select_from};
+use crate::{EmitResult, Unsupported};
 use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey};
 use runi_model::types::DataType;
 use std::cell::RefCell;
@@ -170,7 +170,9 @@ impl DataFusionScope<'_> {
         if has_one_row(relation) {
             self.subquery(relation, &[])
         } else {
-            Err("a sub-query as a value, unless it is an aggregate".to_owned())
+            Err(Unsupported::new(
+                "a sub-query as a value, unless it is an aggregate",
+            ))
         }
     }
 
@@ -221,7 +223,7 @@ impl DataFusionScope<'_> {
             .views
             .iter()
             .find(|(known, _)| known == called)
-            .ok_or_else(|| format!("the view `{called}`"))?;
+            .ok_or_else(|| Unsupported::new(format!("the view `{called}`")))?;
         self.table(
             &name(view)?,
             alias,
@@ -356,7 +358,9 @@ impl DataFusionScope<'_> {
             },
             RelationKind::Sort(input, keys) => self.sort(input, keys)?,
             // DataFusion would drop the order below it.
-            RelationKind::Limit(_, 1.., None) => return Err("`offset` without `limit`".to_owned()),
+            RelationKind::Limit(_, 1.., None) => {
+                return Err(Unsupported::new("`offset` without `limit`"));
+            }
             RelationKind::Limit(input, skip, fetch) => {
                 let fetch = fetch
                     .map(|fetch| format!("\nlimit {fetch}"))
@@ -380,7 +384,7 @@ impl DataFusionScope<'_> {
     ) -> EmitResult<DataFusionSelect> {
         let is_ordered = |value: &&Scalar| matches!(&value.kind, ScalarKind::Aggregate(call) if !call.order.is_empty());
         if aggregates.iter().filter(is_ordered).count() > 1 {
-            return Err("several aggregates with `order by`".to_owned());
+            return Err(Unsupported::new("several aggregates with `order by`"));
         }
         let select = self.up_to(input, SelectClause::Where)?;
         let scope = DataFusionScope {
@@ -428,7 +432,7 @@ impl DataFusionScope<'_> {
                 .iter()
                 .any(|key| matches!(key.value.kind, ScalarKind::Literal(_))) =>
             {
-                return Err("a constant in `order by`".to_owned());
+                return Err(Unsupported::new("a constant in `order by`"));
             }
             None => {
                 let select = self.up_to(input, SelectClause::Table)?;
@@ -470,7 +474,9 @@ impl DataFusionScope<'_> {
         if matches!(kind, JoinKind::Left | JoinKind::Full) && has_constant(right)
             || matches!(kind, JoinKind::Right | JoinKind::Full) && has_constant(left)
         {
-            return Err("an outer join with a sub-query that has a constant column; make it a step of its own".to_owned());
+            return Err(Unsupported::new(
+                "an outer join with a sub-query that has a constant column; make it a step of its own",
+            ));
         }
         let (left, right) = (
             self.up_to(left, SelectClause::Join)?,

@@ -4,7 +4,8 @@ use runi_engine::sql::DataFusionEngine;
 use runi_model::ir::MinGroup;
 use runi_model::schema::Schema;
 use runi_model::sql::{
-    Bindings, ColumnRef, Dependence, Influence, SqlEngine, SqlError, TypedExpr, TypedQuery,
+    Bindings, ColumnRef, Dependence, Influence, MinGroupError, SqlEngine, SqlError, TypedExpr,
+    TypedQuery,
 };
 use runi_model::types::DataType;
 
@@ -74,7 +75,7 @@ impl SqlEngine for Holey {
         views: &[(String, Schema)],
         bindings: &Bindings,
         floor: &MinGroup,
-    ) -> Result<Vec<ColumnRef>, String> {
+    ) -> Result<Vec<ColumnRef>, MinGroupError> {
         DataFusionEngine::shared().check_min_group(sql, views, bindings, floor)
     }
 

@@ -20,6 +20,9 @@ use sqlparser::parser::Parser;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+/// The tag of a constraint that the dialect cannot express, as the contract writes it.
+struct UnsupportedConstraint(String);
+
 /// Writes one table for each contract. Tables that others reference come first.
 pub(super) fn export(contracts: &[Contract], dialect: DdlDialect) -> ExportedText {
     let mut text = String::new();
@@ -132,7 +135,7 @@ impl TableDdl<'_> {
         for constraint in self.constraints() {
             match constraint {
                 Ok(line) => lines.push(line),
-                Err(tag) => {
+                Err(UnsupportedConstraint(tag)) => {
                     let _ = writeln!(text, "-- {}", text::one_line(&tag));
                 }
             }
@@ -181,7 +184,7 @@ impl TableDdl<'_> {
     }
 
     /// The constraints of the table. Those that the dialect cannot express are returned as errors, in contract syntax.
-    fn constraints(&self) -> Vec<Result<String, String>> {
+    fn constraints(&self) -> Vec<Result<String, UnsupportedConstraint>> {
         let Contract {
             keys,
             rules,
@@ -190,17 +193,17 @@ impl TableDdl<'_> {
         } = self.contract;
         let keys = keys.iter().map(|key| {
             self.key(key).ok_or_else(|| {
-                format!(
+                UnsupportedConstraint(format!(
                     "{}({})",
                     if key.primary { "@key" } else { "@unique" },
                     key.columns.join(", ")
-                )
+                ))
             })
         });
         let rules = rules.iter().map(|rule| {
-            let check = self
-                .check(&rule.sql)
-                .ok_or_else(|| format!("@rule \"{}\": {}", rule.title, rule.sql))?;
+            let check = self.check(&rule.sql).ok_or_else(|| {
+                UnsupportedConstraint(format!("@rule \"{}\": {}", rule.title, rule.sql))
+            })?;
             // A title of its own becomes the name of the constraint.
             let title = if rule.title == rule.sql {
                 String::new()
@@ -211,10 +214,10 @@ impl TableDdl<'_> {
         });
         let references = references.iter().map(|reference| {
             if !self.can_reference(reference) {
-                return Err(format!(
+                return Err(UnsupportedConstraint(format!(
                     "@references({}, {}.{})",
                     reference.column, reference.contract, reference.target
-                ));
+                )));
             }
             let table = name(&names::snake_case(&reference.contract), self.dialect);
             let (column, target) = (

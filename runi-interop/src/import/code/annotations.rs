@@ -2,6 +2,7 @@
 //!
 //! So sources support all tags of the language, with the same arguments and the same suggestions in error messages.
 
+use crate::import::bound::BoundKind;
 use runi_lang::lower;
 use runi_lang::syntax::{FileKind, parse, write};
 use runi_model::contract::{Contract, Field};
@@ -47,8 +48,7 @@ pub(in crate::import) enum AnnotationKind {
 /// A bound. Its meaning depends on the type of the field.
 #[derive(Debug, Clone)]
 pub(in crate::import) struct AnnotationBound {
-    pub(in crate::import) lower: bool,
-    pub(in crate::import) exclusive: bool,
+    pub(in crate::import) kind: BoundKind,
     pub(in crate::import) value: String,
     /// The validator that sets it, for messages: `gte`.
     pub(in crate::import) word: String,

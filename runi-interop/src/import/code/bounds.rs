@@ -140,16 +140,13 @@ fn merge_bounds(
     let is_length = ty.is_textual();
     let bound_type = if is_length { &DataType::UInt64 } else { ty };
     let (mut min, mut max): (Option<AnnotatedLimit>, Option<AnnotatedLimit>) = (None, None);
-    for (
-        AnnotationBound {
-            lower,
-            mut exclusive,
+    for (bound, origin) in bounds {
+        let AnnotationBound {
+            kind,
             mut value,
             word,
-        },
-        origin,
-    ) in bounds
-    {
+        } = bound;
+        let (lower, mut exclusive) = (kind.is_lower(), kind.is_exclusive());
         if matches!(
             ty,
             DataType::List(_) | DataType::Map(..) | DataType::Binary | DataType::Struct(_)

@@ -1,5 +1,6 @@
 //! Reads `validate:"required,gt=0"`, as defined by `go-playground/validator`, and Gin's `binding`.
 
+use crate::import::bound::BoundKind;
 use crate::import::code::{
     self, AnnotationBound, AnnotationKind, CodeAnnotation, SourceType, StructMember,
 };
@@ -150,11 +151,13 @@ fn convert(
         "gt" | "gte" | "lt" | "lte" | "min" | "max" | "len" if number(value).is_none() => {
             invalid_argument("expected a number")
         }
-        "gt" | "gte" | "min" => vec![bound(true, word == "gt", value, word)],
-        "lt" | "lte" | "max" => vec![bound(false, word == "lt", value, word)],
+        "gt" => vec![bound(BoundKind::Above, value, word)],
+        "gte" | "min" => vec![bound(BoundKind::AtLeast, value, word)],
+        "lt" => vec![bound(BoundKind::Below, value, word)],
+        "lte" | "max" => vec![bound(BoundKind::AtMost, value, word)],
         "len" => vec![
-            bound(true, false, value, word),
-            bound(false, false, value, word),
+            bound(BoundKind::AtLeast, value, word),
+            bound(BoundKind::AtMost, value, word),
         ],
         "eq" | "ne" if value.is_empty() => invalid_argument("expected a value"),
         "eq" => vec![AnnotationKind::Enum(vec![value.to_owned()])],
@@ -208,10 +211,9 @@ fn number(text: &str) -> Option<f64> {
         .filter(|number| number.is_finite() && !text.starts_with('+'))
 }
 
-fn bound(lower: bool, exclusive: bool, value: &str, word: &str) -> AnnotationKind {
+fn bound(kind: BoundKind, value: &str, word: &str) -> AnnotationKind {
     AnnotationKind::Bound(AnnotationBound {
-        lower,
-        exclusive,
+        kind,
         value: value.to_owned(),
         word: word.to_owned(),
     })

@@ -7,6 +7,29 @@ use std::collections::{BTreeSet, HashMap};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Why a `$ref` cannot be resolved.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum SchemaRefError {
+    #[error("the file does not exist")]
+    UnknownFile,
+    #[error("`#{fragment}` does not exist")]
+    UnknownPointer { fragment: String },
+    #[error("the anchor `{fragment}` does not exist")]
+    UnknownAnchor { fragment: String },
+    #[error("only files in the workspace of the schema are read")]
+    Remote,
+    #[error("the file `{part}` does not exist")]
+    MissingFile { part: String },
+    #[error("it is outside the workspace of the schema")]
+    OutsideWorkspace,
+    #[error("the limit of {MAX_FILES} files is exceeded")]
+    TooManyFiles,
+    #[error("it is not a file, or it is too large")]
+    TooLarge,
+    #[error("{0}")]
+    Unreadable(String),
+}
+
 const MAX_FILES: usize = 500;
 
 /// A schema, and the index of its file.
@@ -36,7 +59,7 @@ struct SchemaFile {
 pub(super) struct SchemaFiles {
     files: Vec<SchemaFile>,
     /// Maps a file and the file part of one of its references to the referenced file, or to the reason why there is none.
-    targets: HashMap<(usize, String), Result<usize, String>>,
+    targets: HashMap<(usize, String), Result<usize, SchemaRefError>>,
 }
 
 impl SchemaFiles {
@@ -108,35 +131,43 @@ impl SchemaFiles {
         &self,
         from: SchemaRef<'_>,
         reference: &str,
-    ) -> Result<SchemaRef<'_>, String> {
+    ) -> Result<SchemaRef<'_>, SchemaRefError> {
         let (part, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let file = match part {
             "" => from.file,
             _ => self
                 .targets
                 .get(&(from.file, part.to_owned()))
-                .ok_or("the file does not exist")?
+                .ok_or(SchemaRefError::UnknownFile)?
                 .clone()?,
         };
         let root = self
             .files
             .get(file)
             .map(|file| &file.root)
-            .ok_or("the file does not exist")?;
+            .ok_or(SchemaRefError::UnknownFile)?;
         let node = if fragment.is_empty() {
             root
         } else if fragment.starts_with('/') {
-            pointer(root, fragment).ok_or_else(|| format!("`#{fragment}` does not exist"))?
+            pointer(root, fragment).ok_or_else(|| SchemaRefError::UnknownPointer {
+                fragment: fragment.to_owned(),
+            })?
         } else {
-            anchor(root, fragment, 0)
-                .ok_or_else(|| format!("the anchor `{fragment}` does not exist"))?
+            anchor(root, fragment, 0).ok_or_else(|| SchemaRefError::UnknownAnchor {
+                fragment: fragment.to_owned(),
+            })?
         };
         Ok(SchemaRef { file, node })
     }
 
     /// Returns the file for the file part of a reference, and reads it if necessary.
-    fn open(&mut self, from: usize, part: &str, allowed: &[PathBuf]) -> Result<usize, String> {
-        let current = self.files.get(from).ok_or("the file does not exist")?;
+    fn open(
+        &mut self,
+        from: usize,
+        part: &str,
+        allowed: &[PathBuf],
+    ) -> Result<usize, SchemaRefError> {
+        let current = self.files.get(from).ok_or(SchemaRefError::UnknownFile)?;
         let absolute = absolute(current.id.as_deref(), part);
         if let Some(known) = absolute.as_deref().and_then(|id| {
             self.files
@@ -161,12 +192,13 @@ impl SchemaFiles {
             beside(part)
         };
         let Some(path) = path else {
-            return Err("only files in the workspace of the schema are read".to_owned());
+            return Err(SchemaRefError::Remote);
         };
-        let path =
-            fs::canonicalize(&path).map_err(|_| format!("the file `{part}` does not exist"))?;
+        let path = fs::canonicalize(&path).map_err(|_| SchemaRefError::MissingFile {
+            part: part.to_owned(),
+        })?;
         if !allowed.iter().any(|directory| path.starts_with(directory)) {
-            return Err("it is outside the workspace of the schema".to_owned());
+            return Err(SchemaRefError::OutsideWorkspace);
         }
         if let Some(known) = self.files.iter().position(|file| {
             file.path
@@ -178,16 +210,18 @@ impl SchemaFiles {
             return Ok(known);
         }
         if self.files.len() >= MAX_FILES {
-            return Err(format!("the limit of {MAX_FILES} files is exceeded"));
+            return Err(SchemaRefError::TooManyFiles);
         }
         let size = fs::metadata(&path)
             .map(|meta| (meta.is_file(), meta.len()))
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| SchemaRefError::Unreadable(error.to_string()))?;
         if !size.0 || size.1 > MAX_BYTES as u64 {
-            return Err("it is not a file, or it is too large".to_owned());
+            return Err(SchemaRefError::TooLarge);
         }
-        let text = fs::read_to_string(&path).map_err(|error| error.to_string())?;
-        let root = DocumentNode::json("JSON Schema", &text).map_err(|error| error.to_string())?;
+        let text = fs::read_to_string(&path)
+            .map_err(|error| SchemaRefError::Unreadable(error.to_string()))?;
+        let root = DocumentNode::json("JSON Schema", &text)
+            .map_err(|error| SchemaRefError::Unreadable(error.to_string()))?;
         let name = part.rsplit('/').next().unwrap_or(part).to_owned();
         self.files.push(SchemaFile {
             name,

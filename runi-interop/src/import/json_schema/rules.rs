@@ -5,6 +5,7 @@ use super::files::SchemaRef;
 use super::merged::{MergedSchema, join};
 use super::types::SchemaReader;
 use crate::document::{DocumentNode, DocumentReader, DocumentValue};
+use crate::import::bound::BoundKind;
 use crate::{parts, pattern, text};
 use runi_model::contract::FORMATS;
 use runi_model::contract::{Contract, Field, Rule, ValueRange};
@@ -201,18 +202,20 @@ impl<'f> SchemaReader<'_, 'f> {
         } else {
             (max, numeric(below))
         };
-        let mut read = |at: Option<SchemaRef<'f>>, low: bool, open: bool| {
+        let mut read = |at: Option<SchemaRef<'f>>, kind: BoundKind| {
             let at = at?;
             match &at.node.kind {
-                DocumentValue::Number(text) => bound(text, &ty, low, open),
+                DocumentValue::Number(text) => bound(text, &ty, kind),
                 _ => {
                     self.reader.wrong_type(path, at.node, "a number");
                     None
                 }
             }
         };
-        let (mut min, mut max) = (read(min, true, false), read(max, false, false));
-        let (mut above, mut below) = (read(above, true, true), read(below, false, true));
+        let mut min = read(min, BoundKind::AtLeast);
+        let mut max = read(max, BoundKind::AtMost);
+        let mut above = read(above, BoundKind::Above);
+        let mut below = read(below, BoundKind::Below);
         let range = if min.is_some() || max.is_some() {
             // `@range` is inclusive or exclusive for both bounds. If they differ, an exclusive integer bound moves to the next integer. For
             // other numbers, a rule excludes the bound.
@@ -377,21 +380,25 @@ impl<'f> SchemaReader<'_, 'f> {
 }
 
 /// Converts a bound to the type of the field. For integers, a fractional bound moves to the next integer inside the range.
-fn bound(text: &str, ty: &DataType, low: bool, open: bool) -> Option<String> {
+fn bound(text: &str, ty: &DataType, kind: BoundKind) -> Option<String> {
     let value: f64 = text.parse().ok()?;
     if let Some((least, greatest)) = ty.integer_bounds() {
         let whole = match text.parse::<i128>() {
             Ok(whole) => whole,
             // A fractional exclusive bound excludes the same integers as the next integer outside the range.
             Err(_) => {
-                (if low != open {
+                (if matches!(kind, BoundKind::AtLeast | BoundKind::Below) {
                     value.ceil()
                 } else {
                     value.floor()
                 }) as i128
             }
         };
-        let beyond = if low { whole < least } else { whole > greatest };
+        let beyond = if kind.is_lower() {
+            whole < least
+        } else {
+            whole > greatest
+        };
         return (!beyond).then(|| whole.clamp(least, greatest).to_string());
     }
     if matches!(ty, DataType::Decimal { .. }) {

@@ -1,6 +1,7 @@
 //! Converts `check (…)` to a range, a length, an enum or a rule.
 
 use super::find_column;
+use crate::import::bound::BoundKind;
 use runi_model::contract::{Contract, Rule, ValueRange};
 use runi_model::sql::{Bindings, SqlEngine as _};
 use runi_model::types::DataType;
@@ -9,12 +10,20 @@ use sqlparser::ast::{
     UnaryOperator, Value, ValueWithSpan,
 };
 
+/// Why a `CHECK` constraint cannot become a rule.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum CheckConstraintError {
+    #[error("the check `{sql}` is dropped: its type is `{ty}`, not `boolean`")]
+    NotBoolean { sql: String, ty: DataType },
+    #[error("the check `{sql}` is not supported{why}")]
+    Unsupported { sql: String, why: String },
+}
+
 /// One comparison of a column, or of its length, with a literal.
 struct CheckBound {
     column: String,
     length: bool,
-    min: bool,
-    exclusive: bool,
+    kind: BoundKind,
     value: String,
 }
 
@@ -26,7 +35,7 @@ pub(super) fn add_check(
     contract: &mut Contract,
     title: Option<String>,
     expr: &Expr,
-) -> Result<(), String> {
+) -> Result<(), CheckConstraintError> {
     // PostgreSQL and MySQL generate names for checks without a name: `orders_side_check`, `orders_chk_1`.
     let title = title.filter(|title| !title.contains("_check") && !title.contains("_chk_"));
     let mut expr = expr;
@@ -50,15 +59,12 @@ pub(super) fn add_check(
             });
             Ok(())
         }
-        Ok(typed) => Err(format!(
-            "the check `{sql}` is dropped: its type is `{}`, not `boolean`",
-            typed.ty
-        )),
+        Ok(typed) => Err(CheckConstraintError::NotBoolean { sql, ty: typed.ty }),
         Err(problems) => {
             let why = problems
                 .first()
                 .map_or(String::new(), |problem| format!(": {}", problem.message));
-            Err(format!("the check `{sql}` is not supported{why}"))
+            Err(CheckConstraintError::Unsupported { sql, why })
         }
     }
 }
@@ -196,38 +202,35 @@ fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<CheckBound>) -> 
             found.push(CheckBound {
                 column: name.clone(),
                 length,
-                min: true,
-                exclusive: false,
+                kind: BoundKind::AtLeast,
                 value: literal(low)?,
             });
             found.push(CheckBound {
                 column: name,
                 length,
-                min: false,
-                exclusive: false,
+                kind: BoundKind::AtMost,
                 value: literal(high)?,
             });
         }
         Expr::BinaryOp { left, op, right } => {
-            let (mut min, exclusive) = match op {
-                BinaryOperator::Gt => (true, true),
-                BinaryOperator::GtEq => (true, false),
-                BinaryOperator::Lt => (false, true),
-                BinaryOperator::LtEq => (false, false),
+            let mut kind = match op {
+                BinaryOperator::Gt => BoundKind::Above,
+                BinaryOperator::GtEq => BoundKind::AtLeast,
+                BinaryOperator::Lt => BoundKind::Below,
+                BinaryOperator::LtEq => BoundKind::AtMost,
                 _ => return None,
             };
             let ((name, length), value) = match (subject(left), literal(right)) {
                 (Some(subject), Some(value)) => (subject, value),
                 _ => {
-                    min = !min;
+                    kind = kind.mirrored();
                     (subject(right)?, literal(left)?)
                 }
             };
             found.push(CheckBound {
                 column: name,
                 length,
-                min,
-                exclusive,
+                kind,
                 value,
             });
         }
@@ -248,11 +251,14 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
     let Some(first) = found.first() else {
         return false;
     };
-    let (name, length, exclusive) = (first.column.clone(), first.length, first.exclusive);
-    if found
-        .iter()
-        .any(|bound| bound.column != name || bound.length != length || bound.exclusive != exclusive)
-    {
+    let (name, length, exclusive) = (
+        first.column.clone(),
+        first.length,
+        first.kind.is_exclusive(),
+    );
+    if found.iter().any(|bound| {
+        bound.column != name || bound.length != length || bound.kind.is_exclusive() != exclusive
+    }) {
         return false;
     }
     let Some(field) = contract.fields.iter_mut().find(|field| field.name == name) else {
@@ -276,7 +282,7 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
         return false;
     }
     for bound in found {
-        let side = if bound.min {
+        let side = if bound.kind.is_lower() {
             &mut range.min
         } else {
             &mut range.max

@@ -1,6 +1,6 @@
 //! Variables: those of `[vars]` for all environments, those of `[env.<name>.vars]` for one, and those of `--var` for one command.
 
-use crate::check::parse_literal;
+use crate::check::{LiteralError, parse_literal};
 use crate::lower::parse_type;
 use crate::workspace::toml_reader::{TomlReader, TomlValue};
 use runi_model::glob::MAX_PATH;
@@ -26,7 +26,7 @@ impl WorkspaceVariable {
     ///
     /// # Errors
     /// A phrase that says which texts are valid.
-    pub fn with_text(&self, text: &str) -> Result<Self, String> {
+    pub fn with_text(&self, text: &str) -> Result<Self, LiteralError> {
         Ok(Self {
             ty: self.ty.clone(),
             text: parse_literal(text, &self.ty)?,
