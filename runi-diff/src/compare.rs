@@ -216,7 +216,7 @@ fn problems(pair: &Pair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagn
     .collect()
 }
 
-/// Adds the errors that environments cause, unless the file already has an error or a finding about the same place.
+/// Adds the errors that environments cause, unless the file already has an error or a finding about the same location.
 fn add_errors(plans: &mut ComparedPlans, errors: Vec<Diagnostic>, after: &ParsedFiles) {
     let is_known = |error: &Diagnostic| {
         let path = error.place.path.as_str();
@@ -378,7 +378,7 @@ fn add_impact(
     }
 }
 
-/// Whether the affected places of a change are in the new plans.
+/// Whether the affected locations of a change are in the new plans.
 ///
 /// Existing consumers are in the old plans. Only items that the old version does not have are looked up in the new plans. If a step has new
 /// requirements, its existing uses may no longer compile, so they are looked up in the old plans too.

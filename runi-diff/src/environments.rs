@@ -284,8 +284,8 @@ impl EnvironmentEffects {
     /// Adds the errors that only the new version has in this environment, at most one per file.
     fn add_errors(&mut self, old: &CompiledSide<'_>, new: &CompiledSide<'_>, environment: &str) {
         for mut error in new.new_errors(Some(old), &[], &BTreeSet::new()) {
-            let path = error.place.path.clone();
-            if self.errors.iter().any(|known| known.place.path == path) {
+            let path = error.target.path.clone();
+            if self.errors.iter().any(|known| known.target.path == path) {
                 continue;
             }
             if environment != DEFAULT_ENVIRONMENT
@@ -416,7 +416,7 @@ fn describe_mode(mode: &WriteMode) -> &'static str {
 
 /// `outputs` moves all sinks, although their paths in the plan stay the same.
 fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<ItemChange> {
-    let place = |environment: &Environment| {
+    let target = |environment: &Environment| {
         environment.outputs.as_ref().map_or_else(
             || "the paths of the sinks".to_owned(),
             |outputs| format!("`{outputs}`"),
@@ -425,8 +425,8 @@ fn moved_outputs([old, new]: [&Environment; 2], plan: &Pipeline) -> Option<ItemC
     let item = ChangedItem::scenario(&plan.scenario);
     let message = format!(
         "its outputs now go to {} instead of {}",
-        place(new),
-        place(old)
+        target(new),
+        target(old)
     );
     (old.outputs != new.outputs && !plan.sinks.is_empty())
         .then(|| ItemChange::new(&R003, &item, "", message))

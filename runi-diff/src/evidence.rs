@@ -14,7 +14,7 @@ struct ContractData<'p> {
     /// The name of the source or sink.
     name: &'p str,
     location: &'p Location,
-    /// Whether the data comes from outside of the workspace: a scenario reads it, but none writes it.
+    /// Whether the data comes from outside the workspace: a scenario reads it, but none writes it.
     is_external: bool,
 }
 

@@ -1,4 +1,4 @@
-//! A judged change: the decision, the affected places, and what current data shows.
+//! A judged change: the decision, the affected locations, and what current data shows.
 
 use super::change::ItemChange;
 use runi_model::compatibility::{Bump, Level};
@@ -33,11 +33,11 @@ impl Decision {
     }
 }
 
-/// A place in a plan that a change affects.
+/// A location in a plan that a change affects.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize)]
 pub struct Hit {
     pub scenario: String,
-    /// The scenario's file, relative to the compared workspace. Starts with `../` if `package` is outside of it.
+    /// The scenario's file, relative to the compared workspace. Starts with `../` if `package` is outside it.
     pub path: String,
     /// The line of the step, source or sink, from 1.
     pub line: u32,

@@ -95,7 +95,7 @@ fn golden_change(
 
 /// Compares the rows of one file. `None` if they are the same, or if one of the versions cannot be read.
 fn file_change(pair: &Pair, path: &str) -> Option<(&'static Rule, String)> {
-    // The ends of lines depend on the settings of git.
+    // The ends of lines depend on git's settings.
     let rows = |bytes: Vec<u8>| {
         bytes
             .into_iter()

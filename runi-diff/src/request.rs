@@ -378,13 +378,13 @@ fn moved_base(
     let mut candidates = Vec::new();
     for directory in directories {
         let tree = Arc::new(tree.other_workspace(&directory));
-        let place = if directory.is_empty() {
+        let target = if directory.is_empty() {
             "the repository root".to_owned()
         } else {
             format!("{directory}/")
         };
         let info = SideInfo {
-            name: format!("{} (in {place})", base.info.name),
+            name: format!("{} (in {target})", base.info.name),
             commit: base.info.commit.clone(),
         };
         candidates.push((DiffSide::new(Arc::<GitTree>::clone(&tree), info)?, tree));

@@ -52,7 +52,7 @@ pub(crate) fn base_name(name: &str) -> &str {
     name.split_once('#').map_or(name, |(name, _)| name)
 }
 
-/// Whether `path` is a part, or is inside of it: `trades` and `trades.price` are parts of `trades`.
+/// Whether `path` is a part, or is inside it: `trades` and `trades.price` are parts of `trades`.
 pub(crate) fn is_part_of(path: &str, part: &str) -> bool {
     path.strip_prefix(part)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))

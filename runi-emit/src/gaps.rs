@@ -9,8 +9,8 @@ use runi_model::ir::{Origin, Pipeline};
 pub(crate) struct GapCollector<'a> {
     /// `script` or `crate`.
     target: &'static str,
-    /// The code and the place for a refusal of the part that is being written.
-    blame: (&'static Code, &'a Origin),
+    /// The code and the location for a rejection of the part that is being written.
+    context: (&'static Code, &'a Origin),
     found: Vec<EmitGap>,
 }
 
@@ -18,23 +18,23 @@ impl<'a> GapCollector<'a> {
     pub(crate) fn new(target: &'static str, origin: &'a Origin) -> Self {
         Self {
             target,
-            blame: (&INEXPRESSIBLE, origin),
+            context: (&INEXPRESSIBLE, origin),
             found: Vec::new(),
         }
     }
 
     pub(crate) fn at(&mut self, origin: &'a Origin) {
-        self.blame = (&INEXPRESSIBLE, origin);
+        self.context = (&INEXPRESSIBLE, origin);
     }
 
     pub(crate) fn at_mask(&mut self, origin: &'a Origin) {
-        self.blame = (&MASK, origin);
+        self.context = (&MASK, origin);
     }
 
     pub(crate) fn warn(&mut self, code: &'static Code, message: String) {
         self.found.push(EmitGap {
             code,
-            origin: self.blame.1.clone(),
+            origin: self.context.1.clone(),
             message,
         });
     }
@@ -79,7 +79,7 @@ impl<'a> GapCollector<'a> {
         }
     }
 
-    /// What was left out, or the refusal if the scenario could not be written.
+    /// What was left out, or the rejection if the scenario could not be written.
     pub(crate) fn finish(
         self,
         pipeline: &Pipeline,
@@ -93,8 +93,8 @@ impl<'a> GapCollector<'a> {
             pipeline.scenario, self.target
         );
         Err(EmitGap {
-            code: self.blame.0,
-            origin: self.blame.1.clone(),
+            code: self.context.0,
+            origin: self.context.1.clone(),
             message,
         })
     }

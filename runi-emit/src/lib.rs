@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! lower      A pipeline becomes views, tables, requirements and outputs. This part knows what a run does.
-//! translate  Expressions and `select`s with their types become SQL with the same meaning, or are refused.
+//! translate  Expressions and `select`s with their types become SQL with the same meaning, or are rejected.
 //! dialect    What differs between the databases.
 //! script     Puts the statements of all scenarios into one transaction.
 //! rust       Writes a crate instead.
@@ -22,7 +22,7 @@ pub use rust::{GeneratedCrate, rust};
 
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::{Code, Severity};
-use runi_model::diagnostics::emit::REFUSED_INPUT;
+use runi_model::diagnostics::emit::REJECTED_INPUT;
 use runi_model::graph::Graph;
 use runi_model::ir::{Condition, NodeId, Origin, Pipeline, RowsNode, SourceNode};
 use runi_model::schema::{Column, Schema};
@@ -49,8 +49,8 @@ impl Unsupported {
 
 type EmitResult<T> = Result<T, Unsupported>;
 
-/// Refuses the first case that applies.
-fn refuse(cases: &[(bool, &str)]) -> EmitResult<()> {
+/// Rejects the first case that applies.
+fn reject(cases: &[(bool, &str)]) -> EmitResult<()> {
     cases
         .iter()
         .find(|(applies, _)| *applies)
@@ -59,9 +59,9 @@ fn refuse(cases: &[(bool, &str)]) -> EmitResult<()> {
         })
 }
 
-/// Refuses a source that neither SQL nor Rust can express.
+/// Rejects a source that neither SQL nor Rust can express.
 fn check_source(pipeline: &Pipeline, source: &SourceNode) -> EmitResult<()> {
-    refuse(&[
+    reject(&[
         (
             pipeline.stream.is_some(),
             "a stream, because it does not remember earlier runs",
@@ -151,7 +151,7 @@ pub fn sql(pipelines: &[Pipeline], dialect: &dyn Dialect) -> SqlScript {
     }
 }
 
-/// Emits each pipeline after those whose outputs it reads, unless one of them was refused.
+/// Emits each pipeline after those whose outputs it reads, unless one of them was rejected.
 fn in_order<T>(
     pipelines: &[Pipeline],
     mut emit: impl FnMut(&Pipeline) -> Result<(T, Vec<EmitGap>), EmitGap>,
@@ -161,11 +161,11 @@ fn in_order<T>(
             .iter()
             .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
     );
-    // The compiler has already refused cycles.
+    // The compiler has already rejected cycles.
     let order = graph
         .order(&(0..pipelines.len()).collect())
         .unwrap_or_else(|_| (0..pipelines.len()).collect());
-    let (mut scenarios, mut gaps, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut scenarios, mut gaps, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
     for (index, pipeline) in order
         .into_iter()
         .filter_map(|index| Some((index, pipelines.get(index)?)))
@@ -173,7 +173,7 @@ fn in_order<T>(
         let lowered = match graph
             .upstream(index)
             .iter()
-            .find(|writer| refused.contains(*writer))
+            .find(|writer| rejected.contains(*writer))
             .and_then(|at| pipelines.get(*at))
         {
             Some(writer) => {
@@ -182,7 +182,7 @@ fn in_order<T>(
                     pipeline.scenario, writer.scenario
                 );
                 Err(EmitGap {
-                    code: &REFUSED_INPUT,
+                    code: &REJECTED_INPUT,
                     origin: pipeline.origin.clone(),
                     message,
                 })
@@ -196,7 +196,7 @@ fn in_order<T>(
             }
             Err(gap) => {
                 gaps.push(gap);
-                refused.push(index);
+                rejected.push(index);
             }
         }
     }

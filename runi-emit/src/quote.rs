@@ -55,7 +55,7 @@ pub(crate) fn texts<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     texts.into_iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
-/// Indents SQL that this crate has written. Its line breaks are never inside of quotes.
+/// Indents SQL that this crate has written. Its line breaks are never inside quotes.
 pub(crate) fn indented(sql: &str) -> String {
     format!("  {}", sql.replace('\n', "\n  "))
 }

@@ -38,12 +38,12 @@ pub fn annotate(text: &str, contract: &Contract, notes: &[ImportNote]) -> String
             .filter(|note| note.at == at)
             .map(|note| line(&note.message))
             .collect();
-        let place = file
+        let location = file
             .spans
             .get(&format!("{}/field/{}", contract.name, field.name));
-        if let (Some(place), false) = (place, remarks.is_empty()) {
+        if let (Some(location), false) = (location, remarks.is_empty()) {
             inserts.push((
-                line_end(usize::from(place.end())),
+                line_end(usize::from(location.end())),
                 format!("  # {}", remarks.join("; ")),
             ));
         }

@@ -91,7 +91,7 @@ pub fn generate(
         return Err(GenerateError::Broken(problem.message.clone()));
     }
     let mut all = file.contracts;
-    let Some(place) = all.iter().position(|contract| contract.name == new.name) else {
+    let Some(index) = all.iter().position(|contract| contract.name == new.name) else {
         // The file contains only other contracts; this one is appended.
         let mut text = fmt::format(old, FileKind::Contract);
         text.push('\n');
@@ -104,7 +104,7 @@ pub fn generate(
             comments_lost: false,
         });
     };
-    let before = all.get(place).cloned().unwrap_or_else(|| new.clone());
+    let before = all.get(index).cloned().unwrap_or_else(|| new.clone());
     let (contract, kept) = merge(new, &before, earlier);
     let removed = before
         .fields
@@ -125,7 +125,7 @@ pub fn generate(
         .syntax()
         .children()
         .filter(|item| item.kind() == SyntaxKind::Contract)
-        .nth(place);
+        .nth(index);
     let written = write::contract(&contract)?;
     let patched = item
         .as_ref()
@@ -134,7 +134,7 @@ pub fn generate(
         comments::replace(old, item.as_ref()?, &written)
             .map(|text| fmt::format(&text, FileKind::Contract))
     };
-    if let Some(slot) = all.get_mut(place) {
+    if let Some(slot) = all.get_mut(index) {
         slot.clone_from(&contract);
     }
     let (text, comments_lost) = match patched
@@ -269,7 +269,7 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
             previous = Some(&field.name);
         }
     }
-    // The sort is stable, so fields that are inserted at the same place keep their order.
+    // The sort is stable, so fields that are inserted at the same location keep their order.
     let mut text = String::with_capacity(old.len());
     let mut at = 0;
     edits.sort_by_key(|(range, _)| (range.start, range.end));

@@ -3,10 +3,10 @@
 //! ```text
 //! import   ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Go and Rust sources, samples of data → contracts
 //! export   contracts → ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Arrow, Markdown
-//! dbt      a project of dbt → a workspace
+//! dbt      a dbt project → a workspace
 //! ```
 //!
-//! Nothing is lost silently: everything that a format or a contract cannot express is a [`Loss`] with its place.
+//! Nothing is lost silently: everything that a format or a contract cannot express is a [`Loss`] with its location.
 
 mod annotate;
 mod check;

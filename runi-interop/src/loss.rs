@@ -6,7 +6,7 @@ use serde::Serialize;
 /// Something that the target of an import or export cannot express.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Loss {
-    /// The place, in terms of the source: a path such as `schema[0].name`, `Struct.Field` or `table.column`.
+    /// The location, in terms of the source: a path such as `schema[0].name`, `Struct.Field` or `table.column`.
     pub at: String,
     /// What is lost, why, and what replaces it: "a union of 3 types is read as `string`: contracts have no unions".
     pub message: String,
@@ -42,7 +42,7 @@ pub struct Imported {
 /// A guess or a suggestion that the user should review.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ImportNote {
-    /// The place, as `Contract` or `Contract.field`. The note can be written there as a comment.
+    /// The location, as `Contract` or `Contract.field`. The note can be written there as a comment.
     pub at: String,
     /// A phrase: "every row has a value; 4 distinct values".
     pub message: String,

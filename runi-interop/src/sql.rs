@@ -1,4 +1,4 @@
-//! The SQL dialects that can be imported and exported, and the quotes of SQL.
+//! The SQL dialects that can be imported and exported, and SQL quotes.
 
 use runi_model::diagnostics::nearest;
 use sqlparser::ast::Expr;

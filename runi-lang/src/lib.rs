@@ -1,4 +1,4 @@
-//! The compiler of Runi: from a tree of files to checked contracts, pipelines and diagnostics.
+//! The Runi compiler: from a tree of files to checked contracts, pipelines and diagnostics.
 //!
 //! The modules, roughly in the order in which a file passes through them:
 //!

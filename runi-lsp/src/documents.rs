@@ -31,7 +31,7 @@ fn workspace_of(uri: &Url) -> Option<(PathBuf, String)> {
     (path == MANIFEST || Role::of(&path).is_some()).then_some((root, path))
 }
 
-/// A name for a file without a workspace, whose extension says what it is. `None` if it is not a file of Runi.
+/// A name for a file without a workspace, whose extension says what it is. `None` if it is not a Runi file.
 fn lone_name(uri: &Url, language: &str) -> Option<&'static str> {
     match (Role::of(uri.path()), language) {
         (Some(Role::Feature), _) | (None, "runi-feature") => Some("file.dsl"),
@@ -47,7 +47,7 @@ fn run(check: FullCheck, now: fn() -> i64) -> Option<FullCheckResult> {
 
 impl LanguageServer {
     /// The key of a file's project, and its path there.
-    pub(crate) fn place(&self, uri: &Url) -> Option<(Url, String)> {
+    pub(crate) fn locate(&self, uri: &Url) -> Option<(Url, String)> {
         self.documents.get(uri).cloned().or_else(|| {
             let (root, path) = workspace_of(uri)?;
             Some((Url::from_directory_path(root).ok()?, path))
@@ -55,7 +55,7 @@ impl LanguageServer {
     }
 
     pub(crate) fn file(&self, uri: &Url) -> Option<(&EditorProject, String)> {
-        let (key, path) = self.place(uri)?;
+        let (key, path) = self.locate(uri)?;
         Some((self.projects.get(&key)?, path))
     }
 

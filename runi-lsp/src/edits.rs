@@ -70,7 +70,7 @@ impl LanguageServer {
     ) -> Result<WorkspaceEdit, RenameRequestError> {
         let at = &params.text_document_position;
         let (key, path) = self
-            .place(&at.text_document.uri)
+            .locate(&at.text_document.uri)
             .ok_or(RenameRequestError::UnknownDocument)?;
         let project = self
             .projects
@@ -87,7 +87,7 @@ impl LanguageServer {
 
     pub(crate) fn code_actions(&mut self, params: &CodeActionParams) -> Option<Vec<CodeAction>> {
         let uri = &params.text_document.uri;
-        let (key, path) = self.place(uri)?;
+        let (key, path) = self.locate(uri)?;
         let fixed = self.projects.get_mut(&key)?.analysis.fixed(&path);
         let project = self.projects.get(&key)?;
         let lines = project.lines(&path);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 pub(crate) struct Utf16LineIndex {
     text: Arc<str>,
     starts: Vec<usize>,
-    /// The offset of each character outside of ASCII, and how many more bytes than code units the text has up to its end. With these, a
+    /// The offset of each character outside ASCII, and how many more bytes than code units the text has up to its end. With these, a
     /// position does not cost more in a long line.
     wide: Vec<(usize, usize)>,
 }

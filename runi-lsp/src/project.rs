@@ -59,10 +59,10 @@ impl EditorProject {
         }
     }
 
-    /// Each file is read once if its places follow each other.
-    pub(crate) fn locations(&self, places: &[(String, TextRange)]) -> Vec<Location> {
+    /// Each file is read once if its locations follow each other.
+    pub(crate) fn locations(&self, ranges: &[(String, TextRange)]) -> Vec<Location> {
         let mut locations = Vec::new();
-        for of_file in places.chunk_by(|a, b| a.0 == b.0) {
+        for of_file in ranges.chunk_by(|a, b| a.0 == b.0) {
             let Some((uri, lines)) = of_file
                 .first()
                 .and_then(|(path, _)| Some((self.uri(path)?, self.lines(path))))

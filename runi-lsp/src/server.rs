@@ -22,7 +22,7 @@ pub(crate) const BUG: &str =
 pub(crate) enum ServerEvent {
     Message(Message),
     /// The answer to an invalid message.
-    Refusal(Value),
+    Rejection(Value),
     EndOfInput,
     /// The result of a project's whole check. `None` after a panic.
     Checked(Url, Option<Box<FullCheckResult>>),
@@ -92,7 +92,7 @@ fn answer_messages(
     std::thread::Builder::new().spawn(move || {
         let mut input = BufReader::new(input);
         let read = std::iter::from_fn(|| transport::read(&mut input))
-            .map(|read| read.map_or_else(ServerEvent::Refusal, ServerEvent::Message));
+            .map(|read| read.map_or_else(ServerEvent::Rejection, ServerEvent::Message));
         read.chain([ServerEvent::EndOfInput])
             .all(|event| sender.send(event).is_ok())
     })?;
@@ -130,7 +130,9 @@ fn answer_messages(
                 server.notification(notification)
             }
             Some(ServerEvent::Message(Message::Request(request))) => server.request(request),
-            Some(ServerEvent::Refusal(refusal)) => transport::write_refusal(&mut output, &refusal)?,
+            Some(ServerEvent::Rejection(rejection)) => {
+                transport::write_rejection(&mut output, &rejection)?
+            }
             Some(ServerEvent::Checked(project, finished)) => {
                 server.guarded(|server| server.finish_check(&project, finished.map(|one| *one)));
             }

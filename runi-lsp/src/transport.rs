@@ -12,7 +12,7 @@ const LENGTH: &str = "content-length:";
 pub(crate) fn read(input: &mut impl BufRead) -> Option<Result<Message, Value>> {
     let length = read_header(input)?;
     if length > MAX_MESSAGE {
-        return Some(Err(refusal(
+        return Some(Err(rejection(
             None,
             ErrorCode::InvalidRequest,
             "the message is larger than 64 MiB",
@@ -22,12 +22,12 @@ pub(crate) fn read(input: &mut impl BufRead) -> Option<Result<Message, Value>> {
     input.by_ref().take(length).read_to_end(&mut body).ok()?;
     Some(
         serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice::<Value>(&body) {
-            Ok(value) => refusal(
+            Ok(value) => rejection(
                 value.get("id"),
                 ErrorCode::InvalidRequest,
                 "the message is not a request, a notification or a response",
             ),
-            Err(error) => refusal(
+            Err(error) => rejection(
                 None,
                 ErrorCode::ParseError,
                 &format!("the message is not JSON: {error}"),
@@ -57,14 +57,14 @@ fn read_header(input: &mut impl BufRead) -> Option<u64> {
     }
 }
 
-fn refusal(id: Option<&Value>, code: ErrorCode, message: &str) -> Value {
+fn rejection(id: Option<&Value>, code: ErrorCode, message: &str) -> Value {
     let id = id.filter(|id| id.is_string() || id.is_i64());
     json!({ "jsonrpc": "2.0", "id": id, "error": { "code": code as i32, "message": message } })
 }
 
 /// Writes the answer to an invalid message. It may have no id, so it is not a [`Message`].
-pub(crate) fn write_refusal(output: &mut impl Write, refusal: &Value) -> io::Result<()> {
-    let text = refusal.to_string();
+pub(crate) fn write_rejection(output: &mut impl Write, rejection: &Value) -> io::Result<()> {
+    let text = rejection.to_string();
     write!(output, "Content-Length: {}\r\n\r\n{text}", text.len())?;
     output.flush()
 }

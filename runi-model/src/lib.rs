@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! contract       datasets                              compatibility  the rules for comparing versions
-//! types, schema  columns                               diagnostic     problems with places, help and fixes; renderers
+//! types, schema  columns                               diagnostic     problems with locations, help and fixes; renderers
 //! ir             checked scenarios, ready to run       diagnostics    the codes of all problems
 //! record         the results of runs                   sql, probe     the interfaces to the SQL engine and to data
 //! graph          the dependencies between scenarios    interval       hours, days and months
-//! error          texts of errors                       schedule       when scenarios run by themselves
+//! error          error messages                       schedule       when scenarios run by themselves
 //! ```
 
 pub mod compatibility;

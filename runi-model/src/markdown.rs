@@ -1,6 +1,6 @@
 //! Escapes untrusted text for Markdown.
 
-/// Any text as a code span on one line, also inside of a table. Mentions and links have no effect in it.
+/// Any text as a code span on one line, also inside a table. Mentions and links have no effect in it.
 #[must_use]
 pub fn code(content: &str) -> String {
     let flat: String = content

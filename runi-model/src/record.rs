@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 pub enum RunStatus {
     /// Every output was published, or had its rows already.
     Succeeded,
-    /// Only the quarantine was published, or an output was refused.
+    /// Only the quarantine was published, or an output was rejected.
     Failed,
     /// The run was stopped by a signal. Nothing was published.
     Interrupted,

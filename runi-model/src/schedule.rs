@@ -11,7 +11,7 @@ use std::fmt;
 /// Why a cron pattern is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CronPatternError {
-    #[error("it needs 5 fields, and has {fields}")]
+    #[error("it needs 5 fields, but has {fields}")]
     FieldCount { fields: usize },
     #[error("`{field}` is not valid for {unit}")]
     InvalidField { field: String, unit: &'static str },

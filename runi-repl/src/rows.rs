@@ -136,7 +136,7 @@ pub(crate) fn find(
     Ok((found, outcome.record))
 }
 
-/// The place to which the run writes.
+/// The location to which the run writes.
 #[derive(Debug, Clone)]
 struct RowCollector {
     wanted: RowRequest,

@@ -93,7 +93,7 @@ pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, Error> {
         }
         if token.text.contains(char::is_control) {
             return Err(Error::new("the line contains a control character")
-                .help("in a text, write `chr(10)` for a line break"));
+                .help("in a string, write `chr(10)` for a line break"));
         }
         match token.depth() {
             1 => open.push(token.text),

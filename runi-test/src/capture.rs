@@ -257,7 +257,7 @@ fn redirect_sources(pipeline: &mut Pipeline, inputs: &TestInputs) -> Result<(), 
                 source_name: node.name.clone(),
             });
         }
-        // The engine keeps relative paths inside of the root. An environment can set others.
+        // The engine keeps relative paths inside the root. An environment can set others.
         let path = Path::new(&source.location.path);
         let relative = path
             .strip_prefix(root)

@@ -23,7 +23,7 @@ pub struct TestCase {
 
 #[derive(Debug)]
 pub(crate) enum TestExpectation {
-    /// With the root of the workspace, and the synthetic rows that are made to be set aside.
+    /// With the root of the workspace, and the synthetic rows that are made to be quarantined.
     Golden(GoldenNode, PathBuf, synthetic::ExpectedRejections),
     Rejected(synthetic::ExpectedRejections),
     Tables(ExamplesBlock),

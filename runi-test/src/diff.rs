@@ -482,7 +482,7 @@ fn canonical(column: &ArrayRef) -> Result<Vec<Option<String>>, TestError> {
             .into_iter()
             .map(|cell| cell.map(|text| text.parse::<f64>().map_or(text, round)))
             .collect(),
-        // Its numbers are not rounded. A table cannot tell the `null` of JSON from that of SQL.
+        // Its numbers are not rounded. A table cannot tell a JSON `null` from an SQL null.
         ty if json::has_json(ty) => texts
             .into_iter()
             .map(|cell| {

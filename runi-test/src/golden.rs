@@ -91,12 +91,12 @@ pub(crate) fn judge(
     }
     let (expected, lines, problem) = read_expected(golden, root, &batches[0])?;
     // The first columns of the quarantine are the same in most rows, so they do not tell the reader which row has changed.
-    let place = ["stage", "row"].map(str::to_owned);
+    let row_identity = ["stage", "row"].map(str::to_owned);
     if key.is_empty()
         && captured.quarantines.contains(&golden.sink)
-        && repeated_key(&actual()?, &schema, &place)?.is_none()
+        && repeated_key(&actual()?, &schema, &row_identity)?.is_none()
     {
-        key = place.into();
+        key = row_identity.into();
     }
     let mut diff = compare_in_mode(
         &expected,

@@ -39,7 +39,7 @@ pub(crate) fn map<J: Send, R: Send>(
         let workers: Vec<_> = (0..threads).filter_map(spawn).collect();
         drop(receiver);
         for job in jobs.enumerate() {
-            // The system has refused all threads.
+            // The system has rejected all threads.
             if let Err(SendError((index, job))) = sender.send(job) {
                 results.push((index, work(job)));
             }

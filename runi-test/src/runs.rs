@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// How often a test that fails runs in all, unless it passes in between.
 const TRIES: u32 = 3;
 /// A failure that took longer is not repeated.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_BUDGET: Duration = Duration::from_secs(10);
 
 /// How often each test runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ fn run(test: &Test<'_>, case: &TestCase, repeat: Repeat) -> TestRuns {
         // A finding has been repeated many times while its rows were shrunk.
         Repeat::Failures if matches!(all.result.outcome, Outcome::Violated { .. }) => false,
         Repeat::Failures => {
-            all.failures == all.runs && all.runs < TRIES && start.elapsed() < PATIENCE
+            all.failures == all.runs && all.runs < TRIES && start.elapsed() < RETRY_BUDGET
         }
         Repeat::Times(times) => all.runs < times,
     } {

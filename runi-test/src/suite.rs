@@ -220,7 +220,7 @@ impl<'a> Suite<'a> {
                     ));
                 }
                 tests.extend(pipeline.synthetic.iter().map(|synthetic| Test {
-                    name: format!("{slug}: each violating row is set aside by its rule"),
+                    name: format!("{slug}: each violating row is quarantined by its rule"),
                     path: synthetic.origin.path.clone(),
                     line: synthetic.origin.line as usize,
                     definition: Definition::Synthetic(pipeline, synthetic),

@@ -1,4 +1,4 @@
-//! `@synthetic`: generates the rows of all sources of a scenario, and expects that each violating row is set aside by exactly its rule.
+//! `@synthetic`: generates the rows of all sources of a scenario, and expects that each violating row is quarantined by exactly its rule.
 
 use crate::capture::{CapturedRun, INVALID, TestInputs};
 use crate::diff::compare;
@@ -33,7 +33,7 @@ const WRITE: &str = "cannot write synthetic rows";
 pub(crate) const HELP: &str = "synthetic rows have the most extreme values that the contracts allow; \
     if real rows cannot have them, give the field a `@range` or a `@rule`";
 
-/// For each source, the rows that its contract must set aside.
+/// For each source, the rows that its contract must quarantine.
 pub(crate) type ExpectedRejections = Vec<(String, Vec<SyntheticViolation>)>;
 
 /// The sources that get rows, with their contracts. One that reads an earlier output stays empty.
@@ -85,7 +85,7 @@ pub(crate) fn generate(
     }
 }
 
-/// Why the contract of a source has not even one row, with the place of the reason.
+/// Why the contract of a source has not even one row, with the location of the reason.
 pub(crate) fn obstacle(pipeline: &Pipeline, workspace: &Workspace) -> Option<String> {
     let (contracts, options) = (workspace.contracts(), Options::new(1, 0));
     let error = sources(pipeline).find_map(|(_, contract)| {
@@ -335,7 +335,7 @@ fn dead_end(stage: &StageRecord, captured: &CapturedRun) -> Option<String> {
             .into_iter()
             .find(|row| row.stage == stage.name);
         format!(
-            "`{}` has set all of its rows aside{}",
+            "`{}` quarantined all of its rows{}",
             stage.name,
             first
                 .map(|row| format!(", such as {row}"))
@@ -344,7 +344,7 @@ fn dead_end(stage: &StageRecord, captured: &CapturedRun) -> Option<String> {
     })
 }
 
-/// Whether the row was made to be set aside.
+/// Whether the row was made to be quarantined.
 pub(crate) fn is_planned(rejected: &ExpectedRejections, row: &QuarantinedRow) -> bool {
     rejected.iter().any(|(source, violations)| {
         *source == row.stage

@@ -226,10 +226,7 @@ fn everything_that_is_left_out_has_a_line_and_a_reason() {
             ),
             ("p/models/snake.py:1: not imported", "Python"),
             ("p/models/broken.yml:3: not imported", ""),
-            (
-                "p/dbt_project.yml:2: not imported",
-                "outside of the project",
-            ),
+            ("p/dbt_project.yml:2: not imported", "outside the project"),
             ("p/models/select.sql:1: changed", "post_hook"),
             ("p/models/more.yml:7: ignored", "`sales` in `metrics`"),
         ],
@@ -278,7 +275,7 @@ fn what_the_import_decides_is_listed() {
             ("p/models/m.sql:3: changed", "always `prod`"),
             ("p/models/other.sql:1: not imported", "a model of `own`"),
             ("p/models/times.sql:1: changed", "ignores the offset"),
-            ("p/seeds/s.csv:1: changed", "`at` is a text"),
+            ("p/seeds/s.csv:1: changed", "`at` is a string"),
             ("p/dbt_project.yml:4: changed", "`pre-hook`"),
         ],
     );
@@ -398,10 +395,7 @@ fn links_do_not_lead_outside() {
     .unwrap();
     assert_lines(
         &import(&space, &[], 1),
-        &[(
-            "p/seeds/private.csv:1: not imported",
-            "outside of the project",
-        )],
+        &[("p/seeds/private.csv:1: not imported", "outside the project")],
     );
     assert!(!space.exists("data/private.csv"));
     std::os::unix::fs::symlink(space.path("outside"), space.path("p/features")).unwrap();

@@ -61,7 +61,7 @@ fn what_would_differ_from_the_table_does_not_compile() {
     );
     refuses(
         space(&[SOURCE, &SINK.replace(r#", delete="_deleted""#, "")]),
-        "would not follow",
+        "would not mirror",
     );
     refuses(
         space(&[

@@ -72,7 +72,7 @@ fn links_out_of_the_repository_are_not_followed() {
         ("golden/rows.csv", "it is a symbolic link"),
         (
             "data/rows.csv",
-            "is a link that leads to no file of the workspace",
+            "is a symbolic link to no file in the workspace",
         ),
         (".git/config", "not"),
         (".git/index", "not"),

@@ -78,7 +78,7 @@ fn a_scenario_is_tested_without_input_files() {
     );
     let result = space.runi(&["test", "--update", "--yes"]).exits(0);
     result.stdout_has(&[
-        "ok synthetic load: each violating row is set aside by its rule (features/sales.dsl:9)",
+        "ok synthetic load: each violating row is quarantined by its rule (features/sales.dsl:9)",
         "ok golden load → golden/count",
     ]);
     // The 20 valid rows refer to the three shops. No row breaks the rule that would end the run.

@@ -77,7 +77,7 @@ fn a_test_that_does_not_compare_a_sink_covers_no_step() {
 fn a_step_that_fails_for_each_row_gets_a_note() {
     let space = space(&STEP.replace(SIZE, "1 / (v - v)"), "");
     space.runi(&["test"]).exits(0).stdout_has(&[
-        "note: `Size` has set all of its rows aside",
+        "note: `Size` quarantined all of its rows",
         "no synthetic row has reached `o`",
     ]);
 }

@@ -220,7 +220,7 @@ fn renamed(cx: &mut ContractComparison<'_>, from: &str, to: &str) {
 /// with the verdicts of both.
 fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &mut Vec<&Field>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
-    let (old_places, new_places) = places(old, new);
+    let (old_slots, new_slots) = slots(old, new);
     // Aliases and reserved names are not free for another field.
     let used: BTreeSet<&String> = old
         .reserved
@@ -229,9 +229,9 @@ fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &
         .collect();
     let mut successors: BTreeMap<(usize, String), Vec<&Field>> = BTreeMap::new();
     for field in added.iter().filter(|field| !used.contains(&field.name)) {
-        if let Some(place) = new_places.get(field.name.as_str()) {
+        if let Some(slot) = new_slots.get(field.name.as_str()) {
             successors
-                .entry((*place, without_name(field)))
+                .entry((*slot, without_name(field)))
                 .or_default()
                 .push(field);
         }
@@ -240,10 +240,10 @@ fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &
     let reserved: BTreeSet<&String> = new.reserved.iter().collect();
     let mut taken: BTreeSet<&str> = BTreeSet::new();
     removed.retain(|field| {
-        let place = old_places
+        let slot = old_slots
             .get(field.name.as_str())
             .filter(|_| !reserved.contains(&field.name));
-        let successor = place.and_then(|place| successors.remove(&(*place, without_name(field))));
+        let successor = slot.and_then(|slot| successors.remove(&(*slot, without_name(field))));
         // Of several similar fields, none is known to be the successor.
         let Some([other]) = successor.as_deref() else {
             return true;
@@ -266,9 +266,9 @@ fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &
     added.retain(|field| !taken.contains(field.name.as_str()));
 }
 
-/// The place of each field in the old and in the new version: the number of fields above it that both versions have. Fields below the first
-/// of these that moved have no place.
-fn places<'c>(
+/// The position of each field in the old and in the new version: the number of fields above it that both versions have. Fields below the first
+/// of these that moved have no position.
+fn slots<'c>(
     old: &'c Contract,
     new: &'c Contract,
 ) -> (BTreeMap<&'c str, usize>, BTreeMap<&'c str, usize>) {
@@ -281,19 +281,19 @@ fn places<'c>(
         .zip(common_in_new)
         .take_while(|(a, b)| a == b)
         .count();
-    let places = |contract: &'c Contract, other: &BTreeSet<&str>| {
+    let slots = |contract: &'c Contract, other: &BTreeSet<&str>| {
         let mut above = 0;
-        let place = |name: &'c str| {
-            let place = (name, above);
+        let slot = |name: &'c str| {
+            let slot = (name, above);
             above += usize::from(other.contains(name));
-            place
+            slot
         };
         names(contract)
-            .map(place)
+            .map(slot)
             .filter(|(_, above)| *above <= unmoved)
             .collect()
     };
-    (places(old, &in_new), places(new, &in_old))
+    (slots(old, &in_new), slots(new, &in_old))
 }
 
 /// A text that is the same for fields that differ only in their names and descriptions.

@@ -59,7 +59,7 @@ fn split_at_commas(text: &str) -> Vec<(usize, &str)> {
     pieces
 }
 
-/// The position of the first `wanted` outside of brackets and quotes.
+/// The position of the first `wanted` outside brackets and quotes.
 fn position_outside_brackets(text: &str, wanted: char) -> Option<usize> {
     let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
     for (at, c) in text.char_indices() {

@@ -23,7 +23,7 @@ pub(super) struct TypeLocation<'p> {
 }
 
 impl<'p> TypeLocation<'p> {
-    /// The location of a type inside of this one.
+    /// The location of a type inside this one.
     fn nested(&self, part: &'p str) -> Self {
         Self {
             part,

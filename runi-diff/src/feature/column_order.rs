@@ -37,14 +37,14 @@ fn in_old_order(old: &Schema, new: &Schema) -> Option<Schema> {
         .columns
         .iter()
         .filter_map(|column| new.get(&column.name));
-    let place = |column: &Column| {
+    let reordered = |column: &Column| {
         if old.get(&column.name).is_some() {
             common.next().unwrap_or(column).clone()
         } else {
             column.clone()
         }
     };
-    let columns: Vec<Column> = new.columns.iter().map(place).collect();
+    let columns: Vec<Column> = new.columns.iter().map(reordered).collect();
     (columns != new.columns).then_some(Schema { columns })
 }
 

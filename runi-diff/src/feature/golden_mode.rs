@@ -36,7 +36,7 @@ fn items<'a>(arguments: &'a GoldenArguments, name: &str) -> BTreeSet<&'a str> {
         .collect()
 }
 
-/// Whether the new version may accept an output that the old one refused.
+/// Whether the new version may accept an output that the old one rejected.
 pub(super) fn is_weaker(old: &GoldenArguments, new: &GoldenArguments) -> bool {
     let is_dropped = |name: &str| old.contains_key(name) && !new.contains_key(name);
     let has_more = |name: &str| !items(new, name).is_subset(&items(old, name));

@@ -246,7 +246,7 @@ fn plan<'a>(features: &FeatureSet<'a>, slug: &str) -> Option<&'a Pipeline> {
         .find(|pipeline| pipeline.slug == slug)
 }
 
-/// Splits a text at whitespace outside of quotes. Line breaks inside of quotes become `\n`.
+/// Splits a text at whitespace outside quotes. Line breaks inside quotes become `\n`.
 fn words(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let (mut word, mut quote) = (String::new(), None);

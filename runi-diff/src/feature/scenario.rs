@@ -230,7 +230,7 @@ fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
         return;
     };
     let Some(stream) = &old.stream else { return };
-    let places = |plan: &Pipeline| -> BTreeSet<String> {
+    let locations = |plan: &Pipeline| -> BTreeSet<String> {
         let is_endless = |node: &Node| {
             plan.stream
                 .iter()
@@ -243,8 +243,10 @@ fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
             .collect()
     };
     let causes = match &new.stream {
-        Some(now) if places(new).is_subset(&places(old)) && now.shape() == stream.shape() => return,
-        Some(_) if places(new).is_subset(&places(old)) => [W014.id, W009.id],
+        Some(now) if locations(new).is_subset(&locations(old)) && now.shape() == stream.shape() => {
+            return;
+        }
+        Some(_) if locations(new).is_subset(&locations(old)) => [W014.id, W009.id],
         _ => [W010.id, W011.id],
     };
     let changes = cx.changes.get_mut(first..).unwrap_or_default();
@@ -345,7 +347,7 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
         pairs.push(((*at, *step), (new_at, renamed)));
         false
     });
-    // One at the same place that does the same kind of thing to the same columns was renamed and changed.
+    // One at the same location that does the same kind of thing to the same columns was renamed and changed.
     let mut changed = Vec::new();
     removed.retain(|old_step| {
         let Some(new_step) = take_first(&mut added, |other| {
@@ -426,11 +428,11 @@ fn is_changed_version(
                 .collect(),
         )
     };
-    let is_at_same_place = pairs
+    let has_same_location = pairs
         .iter()
         .all(|((old, _), (new, _))| (*old < old_at) == (*new < new_at));
     let (before, after) = (columns(cx.plans[0], old), columns(cx.plans[1], new));
-    is_at_same_place
+    has_same_location
         && !old.body.is_empty()
         && kinds(old) == kinds(new)
         && before
@@ -487,7 +489,7 @@ fn order(
         chains.push(chain);
     }
     let unmoved = chains.into_iter().max_by_key(Vec::len).unwrap_or_default();
-    let place = |scenario: &ScenarioDef, at: usize| {
+    let location = |scenario: &ScenarioDef, at: usize| {
         input_of(scenario, at).map_or_else(|| "first".to_owned(), |view| format!("after `{view}`"))
     };
     for (_, ((old_at, old_step), (new_at, new_step))) in pairs
@@ -498,8 +500,8 @@ fn order(
         let name = new_step.view();
         let message = format!(
             "the step `{name}` now comes {}, previously {}",
-            place(new, *new_at),
-            place(old, *old_at)
+            location(new, *new_at),
+            location(old, *old_at)
         );
         cx.report(
             &W005,

@@ -64,7 +64,7 @@ impl CodeOwners {
     }
 }
 
-/// Splits a line into words. `\ ` is a space inside of a word, and `#` at the start of a word begins a comment.
+/// Splits a line into words. `\ ` is a space inside a word, and `#` at the start of a word begins a comment.
 fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();

@@ -1,4 +1,4 @@
-//! Errors of git repositories, with help texts.
+//! Errors from git repositories, with help texts.
 
 use runi_model::diagnostic::{Code, Diagnostic, Place};
 use runi_model::diagnostics::git as codes;
@@ -13,7 +13,7 @@ pub enum GitError {
     /// The repository belongs to another user, so its configuration must not be trusted.
     #[error("the git repository `{}` belongs to another user", .path.display())]
     NotOwned { path: PathBuf },
-    /// The workspace is in a bare repository or inside of `.git`.
+    /// The workspace is in a bare repository or inside `.git`.
     #[error("the git repository `{}` has no working copy here", .path.display())]
     NoWorkingCopy { path: PathBuf },
     /// A `.git` file or link leads to a repository that does not name this working copy.
@@ -179,7 +179,7 @@ impl GitError {
         }
     }
 
-    /// The git error inside of an I/O error, if there is one.
+    /// The git error inside an I/O error, if there is one.
     #[must_use]
     pub fn from_io(error: &io::Error) -> Option<Self> {
         error.get_ref()?.downcast_ref().cloned()

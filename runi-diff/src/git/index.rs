@@ -139,7 +139,7 @@ impl Repository {
         }))
     }
 
-    /// Converts a repository path to a workspace path. `None` for files outside of the workspace and invalid names.
+    /// Converts a repository path to a workspace path. `None` for files outside the workspace and invalid names.
     pub(super) fn workspace_path<'p>(&self, path: &'p [u8]) -> Option<&'p str> {
         let path = std::str::from_utf8(path).ok()?;
         if self.prefix.is_empty() {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! repository    finds the repository of a workspace and checks its owner
-//! trust         refuses git's own files if they are endless, or belong to another working copy
+//! trust         rejects git's own files if they are endless, or belong to another working copy
 //! revision      names → commits (`HEAD~3`, `v1.2.0`, `origin/main`), ranges, merge bases, the default branch
 //! odb           objects by id, with size limits
 //! tree_object   compares tree objects as bytes, and decodes only the entries that differ
@@ -21,7 +21,7 @@
 //! ```
 //!
 //! This module never writes, starts no process, and never uses a path from a commit as a path on disk. It reads the working copy only
-//! inside of workspaces, and does not follow symbolic links and submodules.
+//! inside workspaces, and does not follow symbolic links and submodules.
 
 mod changed;
 mod codeowners;

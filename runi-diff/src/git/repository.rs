@@ -97,7 +97,7 @@ impl Repository {
                 reason: error.to_string(),
             })?;
         let (root, prefix) = match repo.workdir() {
-            // `.git` contains git's own files, although it is inside of the working copy's directory.
+            // `.git` contains git's own files, although it is inside the working copy's directory.
             Some(_) if root.starts_with(&git_dir) => return Err(GitError::NoWorkingCopy { path }),
             Some(work_dir) => {
                 let top = work_dir

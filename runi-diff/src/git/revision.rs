@@ -328,7 +328,7 @@ fn default_branch(
     Ok(Some(DefaultBranch { name, commit }))
 }
 
-/// Splits a range into its sides, and returns whether it has three dots. Dots inside of `{…}` belong to a revision.
+/// Splits a range into its sides, and returns whether it has three dots. Dots inside `{…}` belong to a revision.
 fn split_range(text: &str) -> Option<(&str, &str, bool)> {
     let mut depth = 0_usize;
     for (at, c) in text.char_indices() {

@@ -9,7 +9,7 @@ use std::path::Path;
 /// The directories in `.git` that are read, beside the objects.
 const DIRECTORIES: [&str; 3] = ["info", "logs", "refs"];
 
-/// Rejects pipes, devices and huge files in all places where git would look for the repository of `root`. Reading them would never end.
+/// Rejects pipes, devices and huge files in all locations where git would look for the repository of `root`. Reading them would never end.
 pub(super) fn check_git_files(root: &Path) -> Result<(), GitError> {
     for directory in root.ancestors() {
         // A bare repository has no `.git`.
@@ -89,7 +89,7 @@ fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Resu
     Ok(())
 }
 
-/// Whether a link leads to a file of git, in this or in another repository. Some tools create such links.
+/// Whether a link leads to a git file, in this or in another repository. Some tools create such links.
 fn is_in_git_directory(link: &Path) -> bool {
     let is_git =
         |directory: &Path| directory.join("HEAD").is_file() && directory.join("objects").is_dir();

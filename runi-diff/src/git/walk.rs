@@ -7,7 +7,7 @@ use super::tree_object::EntryDiff;
 use runi_lang::workspace::files::{Role, Scope};
 use runi_lang::workspace::ignored::IgnoreRules;
 use runi_model::diagnostic::Diagnostic;
-use runi_model::diagnostics::git::refused_entry;
+use runi_model::diagnostics::git::rejected_entry;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl SkippedEntry {
             SkipReason::Link => "it is a symbolic link, and links are not followed",
             SkipReason::Submodule => "it is a submodule, whose files belong to another repository",
         };
-        refused_entry(&self.path, reason)
+        rejected_entry(&self.path, reason)
     }
 }
 

@@ -29,7 +29,7 @@ impl Repository {
     ///
     /// A file counts as unchanged if its size, times and inode match the index entry, and it was not modified while the index was written.
     /// All other files are read. Line endings have no meaning in these files, so a file that differs only in carriage returns counts as
-    /// unchanged too, as with `core.autocrlf`. Files outside of a sparse checkout are taken from the index. Files of submodules are left
+    /// unchanged too, as with `core.autocrlf`. Files outside a sparse checkout are taken from the index. Files of submodules are left
     /// out.
     pub(super) fn working_copy_ids(
         &self,

@@ -18,7 +18,7 @@ pub(crate) fn has_impact(change: &ItemChange) -> bool {
 }
 
 impl ImpactIndex<'_> {
-    /// The places that a change affects. Empty for compatible changes.
+    /// The locations that a change affects. Empty for compatible changes.
     ///
     /// Use the plans of the old version for changed and removed items, and those of the new version for added ones.
     #[must_use]
@@ -182,13 +182,13 @@ impl ImpactIndex<'_> {
         sorted(hits)
     }
 
-    /// The places that use the columns which a step computes.
+    /// The locations that use the columns which a step computes.
     #[must_use]
     pub fn stage_hits(&self, scenario: &str, name: &str) -> Vec<Hit> {
         self.column_hits(scenario, name, &[])
     }
 
-    /// The places that use some of the columns which a step computes, or all if `columns` is empty.
+    /// The locations that use some of the columns which a step computes, or all if `columns` is empty.
     fn column_hits(&self, scenario: &str, name: &str, columns: &[String]) -> Vec<Hit> {
         let mut nodes = Vec::new();
         for (plan_index, plan) in self

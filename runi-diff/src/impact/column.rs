@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 impl ImpactIndex<'_> {
-    /// The places that use a column of sources or sinks, also through other scenarios. `of` is the name of a contract, a source or a sink, and
+    /// The locations that use a column of sources or sinks, also through other scenarios. `of` is the name of a contract, a source or a sink, and
     /// `None` stands for all. Returns `None` if none of them has the column.
     #[must_use]
     pub fn uses_of(&self, of: Option<&str>, column: &str) -> Option<Vec<Hit>> {

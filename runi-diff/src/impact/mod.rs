@@ -161,7 +161,7 @@ impl<'a> ImpactIndex<'a> {
         }
     }
 
-    /// The places that read these columns of a contract, or the contract at all if `columns` is empty. Includes other workspaces that read
+    /// The locations that read these columns of a contract, or the contract at all if `columns` is empty. Includes other workspaces that read
     /// the contract's data.
     ///
     /// If a column only selects rows (in a guard, a filter, a join key or a promise), the hit has no influence, and the column is not
@@ -181,7 +181,7 @@ impl<'a> ImpactIndex<'a> {
         )
     }
 
-    /// The places that use columns of the contract which these sources read.
+    /// The locations that use columns of the contract which these sources read.
     fn source_hits(
         &self,
         contract: &str,
@@ -229,7 +229,7 @@ impl<'a> ImpactIndex<'a> {
         sorted(hits)
     }
 
-    /// The places that use a reusable step (`Name`, `Name@2`) or the columns that it computes. `columns` limits the latter, if not empty.
+    /// The locations that use a reusable step (`Name`, `Name@2`) or the columns that it computes. `columns` limits the latter, if not empty.
     #[must_use]
     pub fn step_hits(&self, step: &str, columns: &[String]) -> Vec<Hit> {
         self.node_hits(
@@ -238,7 +238,7 @@ impl<'a> ImpactIndex<'a> {
         )
     }
 
-    /// These nodes, and the places that use the columns which they compute. `columns` limits the latter, if not empty.
+    /// These nodes, and the locations that use the columns which they compute. `columns` limits the latter, if not empty.
     fn node_hits(&self, nodes: impl Iterator<Item = PlanPosition>, columns: &[String]) -> Vec<Hit> {
         let mut start = ColumnsToFollow::new();
         let mut hits = BTreeSet::new();

@@ -49,7 +49,7 @@ fn local_path(address: &str) -> Option<PathBuf> {
     (!is_remote && !address.is_empty()).then(|| PathBuf::from(address))
 }
 
-/// Converts a path relative to the workspace to a directory of the repository. `None` if it is outside of the repository.
+/// Converts a path relative to the workspace to a directory of the repository. `None` if it is outside the repository.
 fn repository_directory(path: &Path, repository: &Repository) -> Option<String> {
     let top = repository.top()?;
     let absolute = normalized(&top.join(repository.prefix()).join(path));
@@ -79,12 +79,12 @@ pub(super) fn set_names(workspaces: &mut [SearchedWorkspace], packages: &BTreeMa
         .iter_mut()
         .filter(|workspace| counts.get(&workspace.name).is_some_and(|count| *count > 1))
     {
-        let place = if workspace.directory.is_empty() {
+        let target = if workspace.directory.is_empty() {
             "the repository root"
         } else {
             &workspace.directory
         };
-        workspace.name = format!("{} in {place}", workspace.name);
+        workspace.name = format!("{} in {target}", workspace.name);
     }
 }
 

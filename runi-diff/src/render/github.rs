@@ -1,4 +1,4 @@
-//! Renders findings as annotations of GitHub Actions. Allowed changes are left out.
+//! Renders findings as GitHub Actions annotations. Allowed changes are left out.
 
 use super::{Location, Locator, affected_workspaces, describe_evidence};
 use crate::finding::{Decision, Finding};
@@ -35,7 +35,7 @@ pub fn github(diff: &Diff, prefix: &str) -> String {
         let Some(command) = command(&finding.decision) else {
             continue;
         };
-        let place = match locator.locate(finding) {
+        let properties = match locator.locate(finding) {
             Some(Location::After(span)) => {
                 format!("{},line={},", file(&span.path), span.start.line)
             }
@@ -47,7 +47,7 @@ pub fn github(diff: &Diff, prefix: &str) -> String {
         };
         let _ = writeln!(
             out,
-            "::{command} {place}{}::{}",
+            "::{command} {properties}{}::{}",
             title(finding.change.rule),
             escape_github_text(&message(finding))
         );

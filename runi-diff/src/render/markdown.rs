@@ -172,8 +172,8 @@ impl PullRequestComment<'_> {
         for failure in &self.options.failures {
             let _ = writeln!(out, "\n#### {}\n", capitalized(&failure.headline));
             out.push_str(&failure.details);
-            for (place, message) in failure.items.iter().take(MAX_ROWS) {
-                let _ = writeln!(out, "- {}: {}", code(place), text(message));
+            for (position, message) in failure.items.iter().take(MAX_ROWS) {
+                let _ = writeln!(out, "- {}: {}", code(position), text(message));
             }
             add_hidden_count(&mut out, failure.items.len());
         }
@@ -274,11 +274,11 @@ impl PullRequestComment<'_> {
                 Decision::Warned => "⚠️ ",
                 Decision::Accepted { .. } | Decision::Allowed => "",
             };
-            let place = self.link(&drift.path, drift.line as usize);
+            let position = self.link(&drift.path, drift.line as usize);
             let source = code(&format!("{}.{}", drift.scenario, drift.source));
             let _ = writeln!(
                 out,
-                "| {mark}{} {} | {source}, {place}<br>{} | {} | {} |",
+                "| {mark}{} {} | {source}, {position}<br>{} | {} | {} |",
                 code(LiveDrift::RULE.id),
                 text(LiveDrift::RULE.name),
                 code(&drift.location),
@@ -299,7 +299,7 @@ impl PullRequestComment<'_> {
             .findings()
             .flat_map(|finding| finding.impact.iter().map(move |hit| (finding, hit)))
         {
-            let row = self.affected_place(finding, hit);
+            let row = self.affected_location(finding, hit);
             if seen.insert(row.clone()) {
                 rows.push(row);
             }
@@ -319,8 +319,8 @@ impl PullRequestComment<'_> {
         )
     }
 
-    fn affected_place(&self, finding: &Finding, hit: &Hit) -> String {
-        let place = self.link(&hit.path, hit.line as usize);
+    fn affected_location(&self, finding: &Finding, hit: &Hit) -> String {
+        let position = self.link(&hit.path, hit.line as usize);
         let stage = if hit.stage.is_empty() {
             String::new()
         } else {
@@ -338,7 +338,7 @@ impl PullRequestComment<'_> {
             .as_ref()
             .map_or(String::new(), |package| format!(" in {}", code(package)));
         format!(
-            "| {} {} | {}{package} | {}{stage}, {place} | {} |\n",
+            "| {} {} | {}{package} | {}{stage}, {position} | {} |\n",
             code(finding.change.rule.id),
             code(&subject(finding)),
             code(&hit.scenario),
@@ -443,7 +443,7 @@ impl PullRequestComment<'_> {
         let mut out = "| Rule | Where | Change | Consumers | Producers | Affects |\n|---|---|---|---|---|---|\n".to_owned();
         for finding in findings.iter().take(MAX_ROWS) {
             let change = &finding.change;
-            let place = match self.locator.locate(finding) {
+            let position = match self.locator.locate(finding) {
                 Some(Location::After(span)) => {
                     format!("<br>{}", self.link(&span.path, span.start.line))
                 }
@@ -468,7 +468,7 @@ impl PullRequestComment<'_> {
                 .map_or(String::new(), |evidence| format!("<br>{}", text(evidence)));
             let _ = writeln!(
                 out,
-                "| {} {} | {}{place} | {}{evidence} | {} | {} | {affected} |",
+                "| {} {} | {}{position} | {}{evidence} | {} | {} | {affected} |",
                 code(change.rule.id),
                 text(change.rule.name),
                 code(&subject(finding)),

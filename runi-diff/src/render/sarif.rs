@@ -130,7 +130,7 @@ fn finding_result(
     Some(result)
 }
 
-/// An affected place.
+/// An affected location.
 fn related_location(id: usize, hit: &Hit) -> Value {
     let package = hit
         .package

@@ -269,7 +269,7 @@ fn a_change_has_locations_in_both_versions() {
             })
             .to_owned()
     };
-    let mut places: Vec<[String; 3]> = compare_located(&sides.0, &sides.1, &engine)
+    let mut locations: Vec<[String; 3]> = compare_located(&sides.0, &sides.1, &engine)
         .iter()
         .map(|change| {
             [
@@ -279,13 +279,13 @@ fn a_change_has_locations_in_both_versions() {
             ]
         })
         .collect();
-    places.sort();
+    locations.sort();
     let expected = [
         ["C001", "@range(min=2020-01-01)", "@range(min=2024-01-01)"],
         ["F007", "placed", "ordered"],
         ["G002", "@pii(x)", "ordered"],
     ];
-    assert_eq!(places, expected);
+    assert_eq!(locations, expected);
 }
 
 #[test]

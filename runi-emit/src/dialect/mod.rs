@@ -42,7 +42,7 @@ pub trait Dialect {
     fn tells_case_apart(&self) -> bool;
     /// Whether a `full join` works without an equality between its sides.
     fn joins_on_anything(&self) -> bool;
-    /// Makes a whole number fail if it is outside of `ty`, in a database that stores it in a larger type.
+    /// Makes a whole number fail if it is outside `ty`, in a database that stores it in a larger type.
     fn fit(&self, value: String, ty: &DataType) -> String;
     /// Makes a text sort by its code points.
     fn by_code_points(&self, text: String) -> String;

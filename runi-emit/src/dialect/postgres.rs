@@ -180,7 +180,7 @@ impl Dialect for Postgres {
             "\ndeclare \"runi:null\" boolean;\nbegin\n  \"runi:null\" := ({value}) is null;\n  return false;\n\
              exception when data_exception then\n  return true;\nend"
         );
-        // The body is a literal, because dollar quotes could end inside of a name or a text.
+        // The body is a literal, because dollar quotes could end inside a name or a text.
         let definition = format!(
             "create function {function}({}) returns boolean language plpgsql as {};",
             parameters.join(", "),

@@ -234,7 +234,7 @@ impl PipelineLowering<'_> {
         }
         outputs.extend(self.quarantine_outputs()?);
         self.verdicts()?;
-        // The records may have columns outside of the contract, and nobody has said whether these are sensitive.
+        // The records may have columns outside the contract, and nobody has said whether these are sensitive.
         self.out.statements.extend(
             self.records
                 .values()
@@ -295,7 +295,7 @@ impl PipelineLowering<'_> {
         })
     }
 
-    /// Refuses columns that the database cannot keep as they are.
+    /// Rejects columns that the database cannot keep as they are.
     fn check_columns(&self, schema: &Schema) -> EmitResult<()> {
         let mut taken = BTreeSet::new();
         for column in &schema.columns {
@@ -432,7 +432,7 @@ impl PipelineLowering<'_> {
                     )
                 })
                 .collect();
-            // A function of PostgreSQL has at most 100 arguments.
+            // A PostgreSQL function has at most 100 arguments.
             let joined = |reasons: &[String]| {
                 format!(
                     "nullif(concat_ws(chr(31),\n{}), '')",

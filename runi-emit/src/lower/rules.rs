@@ -249,7 +249,7 @@ impl<'a> PipelineLowering<'a> {
                 ),
             );
         } else if is_nested(&field.ty) && field.ty.has_enum() {
-            return Err(Unsupported::new("an `enum` inside of a list or a struct"));
+            return Err(Unsupported::new("an `enum` inside a list or a struct"));
         }
         if let Some(range) = &rules.range {
             add("range", range.on_fail, self.outside(&column, ty, range)?);

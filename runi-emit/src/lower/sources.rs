@@ -8,7 +8,7 @@ use super::{
 use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::cast;
-use crate::{EmitResult, Unsupported, check_source, refuse};
+use crate::{EmitResult, Unsupported, check_source, reject};
 use runi_model::contract::OnFail;
 use runi_model::diagnostics::emit::TABLE_TO_FILL;
 use runi_model::graph::Graph;
@@ -74,7 +74,7 @@ impl<'a> PipelineLowering<'a> {
 
     fn source(&mut self, node: &Node, source: &SourceNode) -> EmitResult<()> {
         check_source(self.pipeline, source)?;
-        refuse(&[
+        reject(&[
             (
                 source.location.is_shaped(),
                 "spreadsheets, fixed-width text, or arguments such as `encoding=` and `root=`",

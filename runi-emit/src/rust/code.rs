@@ -116,7 +116,7 @@ pub(super) fn texts<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> RustCo
     RustCode::list(items.into_iter().map(|item| text(item.as_ref())).collect())
 }
 
-/// SQL that this crate has written. Its line breaks are never inside of quotes, and it has no other control characters.
+/// SQL that this crate has written. Its line breaks are never inside quotes, and it has no other control characters.
 pub(super) fn query(sql: &str) -> RustCode {
     if sql.contains('\n') {
         raw(&sql.replace('\n', "\n        ")).into()

@@ -187,7 +187,7 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<
             rules.enumeration,
         );
     } else if field.ty.has_enum() {
-        return Err(Unsupported::new("an `enum` inside of a list or a struct"));
+        return Err(Unsupported::new("an `enum` inside a list or a struct"));
     }
     if let Some(range) = &rules.range {
         lines += &rule("range", &inside(&column, ty, range)?, range.on_fail);

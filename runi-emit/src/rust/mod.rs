@@ -3,7 +3,7 @@
 //! ```text
 //! scenario, sinks  A pipeline becomes calls of the support module, whose files are in `template`.
 //! contracts        A contract becomes a function.
-//! sql              Expressions and `select`s become SQL that has the same meaning in plain DataFusion, or are refused.
+//! sql              Expressions and `select`s become SQL that has the same meaning in plain DataFusion, or are rejected.
 //! code             Literals, names, and the layout of rustfmt.
 //! ```
 
@@ -41,7 +41,7 @@ pub struct GeneratedCrate {
 pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
     let mut contracts = contracts::ContractFunctions::default();
     let (modules, gaps) = in_order(pipelines, |pipeline| {
-        // A refused scenario must not leave a function that nothing calls.
+        // A rejected scenario must not leave a function that nothing calls.
         let mut with_own = contracts.clone();
         let (module, gaps) = scenario::write(pipeline, &mut with_own)?;
         contracts = with_own;

@@ -24,7 +24,7 @@ pub(super) struct ScenarioModule {
     pub(super) key_variable: Option<String>,
 }
 
-/// The last view of a node, which has the rows that keep all of its rules.
+/// The last view of a node, which has the rows that satisfy all of its rules.
 #[derive(Clone)]
 pub(super) struct NodeView {
     pub(super) name: String,

@@ -3,7 +3,7 @@
 use super::code::{self, RustCode, text, texts};
 use super::scenario::{NodeView, ScenarioWriter};
 use super::sql::expression;
-use crate::{EmitResult, Unsupported, refuse};
+use crate::{EmitResult, Unsupported, reject};
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{
     Compression, Csv, Format, Location, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode,
@@ -23,7 +23,7 @@ pub(super) fn format(location: &Location, body: &mut String) -> EmitResult<RustC
                 used.name
             )));
         }
-        Format::Kafka(_) => return Err(Unsupported::new("a topic of Kafka")),
+        Format::Kafka(_) => return Err(Unsupported::new("a Kafka topic")),
         Format::FixedWidth(_) | Format::Spreadsheet(_) => {
             return Err(Unsupported::new(format!(
                 "`type={}`",
@@ -252,7 +252,7 @@ impl<'a> ScenarioWriter<'a> {
         })
     }
 
-    /// Defines the variable `sink`, with the settings of its place and these calls.
+    /// Defines the variable `sink`, with the settings of its location and these calls.
     fn sink(&mut self, sink: &'a SinkNode, mut calls: Vec<RustCode>) -> EmitResult<()> {
         self.gaps.at(&sink.origin);
         if sink.location.encryption_key().is_some() {
@@ -261,7 +261,7 @@ impl<'a> ScenarioWriter<'a> {
         self.section(&format!("Sink {}", sink.name));
         let format = format(&sink.location, &mut self.body)?;
         let is_table = sink.location.format == Format::Delta;
-        refuse(&[
+        reject(&[
             (sink.metadata, "`metadata=true`"),
             (sink.deletion_vectors, "`deletion_vectors=true`"),
             (sink.time_travel.is_some(), "`time_travel=`"),

@@ -15,7 +15,7 @@ pub(crate) fn literal(
     let sql = match text {
         None => "null".to_owned(),
         Some(text) if text.contains('\0') => {
-            return Err(Unsupported::new("a text with a zero byte"));
+            return Err(Unsupported::new("a string with a zero byte"));
         }
         Some(text @ ("true" | "false")) if *ty == DataType::Boolean => return Ok(text.to_owned()),
         Some(text) if ty.is_integer() && text.parse::<i128>().is_ok() => text.to_owned(),

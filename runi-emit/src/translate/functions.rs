@@ -32,7 +32,7 @@ impl TranslationScope<'_> {
     }
 
     pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> EmitResult<String> {
-        let refused = || unsupported_call(name, args);
+        let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let type_name = self.dialect.type_name(ty)?;
         Ok(match (name, args) {
@@ -81,7 +81,7 @@ impl TranslationScope<'_> {
                     .first()
                     .map_or(Some(0), number)
                     .filter(|places| places.unsigned_abs() <= 22)
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 let (sql, factor) = (
                     self.scalar(value)?,
                     format!("cast('1e{places}' as double precision)"),
@@ -93,7 +93,7 @@ impl TranslationScope<'_> {
                         self.typed(&format!("round({sql}, {places})"), ty)?
                     }
                     _ if value.ty.is_integer() && places >= 0 => self.typed(&sql, ty)?,
-                    _ => return Err(refused()),
+                    _ => return Err(rejected()),
                 }
             }
             ("arrow_cast", [value, _]) => cast(self.dialect, self.value(value)?, &value.ty, ty)?,
@@ -101,13 +101,13 @@ impl TranslationScope<'_> {
                 let (mut sql, mut at) = (self.scalar(value)?, &value.ty);
                 for key in path {
                     let (DataType::Struct(fields), Some(key)) = (at, constant(key)) else {
-                        return Err(refused());
+                        return Err(rejected());
                     };
                     at = fields
                         .iter()
                         .find(|(field, _)| field == key)
                         .map(|(_, ty)| ty)
-                        .ok_or_else(refused)?;
+                        .ok_or_else(rejected)?;
                     sql = self.dialect.struct_field(
                         &sql,
                         key,
@@ -120,7 +120,7 @@ impl TranslationScope<'_> {
             ("array_element", [list, index]) => {
                 let index = number(index)
                     .filter(|index| *index != 0)
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 self.dialect
                     .list_item(&self.scalar(list)?, index, &type_name, is_nested(ty))
             }
@@ -130,7 +130,7 @@ impl TranslationScope<'_> {
                 } else if let Some(sql) = self.string_call(name, args, ty)? {
                     sql
                 } else {
-                    self.temporal_call(name, args, ty)?.ok_or_else(refused)?
+                    self.temporal_call(name, args, ty)?.ok_or_else(rejected)?
                 }
             }
         })
@@ -181,14 +181,14 @@ impl TranslationScope<'_> {
         args: &[Scalar],
         ty: &DataType,
     ) -> EmitResult<Option<String>> {
-        let refused = || unsupported_call(name, args);
+        let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let on_texts = args.iter().all(|arg| arg.ty.is_textual());
         Ok(Some(match (name, args) {
             ("lpad" | "rpad", [text, length, fill @ ..]) if text.ty.is_textual() => {
                 let length = number(length)
                     .filter(|length| *length >= 0)
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 let fill = fill
                     .first()
                     .map_or(Some(" "), constant)
@@ -196,13 +196,13 @@ impl TranslationScope<'_> {
                 format!(
                     "{name}({}, {length}, {})",
                     self.value(text)?,
-                    quote::text(fill.ok_or_else(refused)?)
+                    quote::text(fill.ok_or_else(rejected)?)
                 )
             }
             ("repeat", [text, count]) => format!(
                 "repeat({}, {})",
                 self.value(text)?,
-                number(count).ok_or_else(refused)?.max(0)
+                number(count).ok_or_else(rejected)?.max(0)
             ),
             ("without_exponent", [text]) => self.value(text)?,
             ("lower" | "upper", [_]) if on_texts => plain(&format!("runi_sql.{name}"))?,
@@ -259,7 +259,7 @@ impl TranslationScope<'_> {
                     self.value(text)?,
                     number(index)
                         .filter(|index| *index != 0)
-                        .ok_or_else(refused)?,
+                        .ok_or_else(rejected)?,
                 );
                 format!(
                     "case when {text} is not null then split_part({text}, {}, {index}) end",
@@ -277,12 +277,12 @@ impl TranslationScope<'_> {
         args: &[Scalar],
         ty: &DataType,
     ) -> EmitResult<Option<String>> {
-        let refused = || unsupported_call(name, args);
+        let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let on_texts = args.iter().all(|arg| arg.ty.is_textual());
         Ok(Some(match (name, args) {
             ("to_char", [time, format]) if is_time(&time.ty) => {
-                times::formatted(&self.value(time)?, constant(format).ok_or_else(refused)?)?
+                times::formatted(&self.value(time)?, constant(format).ok_or_else(rejected)?)?
             }
             ("to_date", [value]) if on_texts || is_time(&value.ty) => {
                 cast(self.dialect, self.value(value)?, &value.ty, ty)?
@@ -291,7 +291,7 @@ impl TranslationScope<'_> {
                 let text = self.value(text)?;
                 format!(
                     "runi_sql.parsed({}, {text})",
-                    times::date_in(self.dialect, &text, constant(format).ok_or_else(refused)?)?
+                    times::date_in(self.dialect, &text, constant(format).ok_or_else(rejected)?)?
                 )
             }
             ("date_bin", [length, time]) if is_time(&time.ty) => {
@@ -299,13 +299,13 @@ impl TranslationScope<'_> {
                 self.typed(
                     &constant(length)
                         .and_then(|length| times::bin(&time, length))
-                        .ok_or_else(refused)?,
+                        .ok_or_else(rejected)?,
                     ty,
                 )?
             }
             ("make_date", _) if args.iter().all(|arg| arg.ty == DataType::Int32) => plain(name)?,
             ("date_part", [part, value]) if is_time(&value.ty) => {
-                let part = constant(part).map(str::to_lowercase).ok_or_else(refused)?;
+                let part = constant(part).map(str::to_lowercase).ok_or_else(rejected)?;
                 let sql = format!("date_part({}, {})", quote::text(&part), self.scalar(value)?);
                 match part.as_str() {
                     "year" | "quarter" | "month" | "week" | "day" | "doy" | "dow" | "isodow"
@@ -317,7 +317,7 @@ impl TranslationScope<'_> {
             ("date_trunc", [part, value]) if is_time(&value.ty) => {
                 constant(part)
                     .filter(|part| PERIODS.contains(&part.to_lowercase().as_str()))
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 self.typed(&plain(name)?, ty)?
             }
             ("now", []) => self.typed("now()", ty)?,
@@ -350,7 +350,7 @@ impl TranslationScope<'_> {
             )
         };
         let is_window = call.over.is_some();
-        let refused = || Unsupported::new(format!("this call of `{name}`"));
+        let rejected = || Unsupported::new(format!("this call of `{name}`"));
         match (name, call.args.as_slice()) {
             ("count", [value]) if constant(value).is_some() && !call.distinct => Ok(of(name, "*")),
             ("count", [value]) if !call.distinct => Ok(of(name, &self.value(value)?)),
@@ -408,7 +408,7 @@ impl TranslationScope<'_> {
             {
                 let share: f64 = constant(share)
                     .and_then(|share| share.parse().ok())
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 let direction = if call.order.first().is_some_and(|key| !key.ascending) {
                     " desc"
                 } else {
@@ -424,7 +424,7 @@ impl TranslationScope<'_> {
             {
                 let count = number(count)
                     .filter(|count| *count > 0)
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 let default = cast(self.dialect, self.value(default)?, &default.ty, ty)?;
                 Ok(of(
                     name,
@@ -447,7 +447,7 @@ impl TranslationScope<'_> {
                 self.typed(&of(name, ""), ty)
             }
             ("ntile", [count]) => self.typed(
-                &of(name, &number(count).ok_or_else(refused)?.to_string()),
+                &of(name, &number(count).ok_or_else(rejected)?.to_string()),
                 ty,
             ),
             ("first_value" | "last_value" | "lag" | "lead", [value]) if is_window => {
@@ -456,10 +456,10 @@ impl TranslationScope<'_> {
             ("lag" | "lead" | "nth_value", [value, count]) if is_window => {
                 let count = number(count)
                     .filter(|count| *count > 0)
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 Ok(of(name, &format!("{}, {count}", self.value(value)?)))
             }
-            _ => Err(refused()),
+            _ => Err(rejected()),
         }
     }
 
@@ -477,7 +477,7 @@ impl TranslationScope<'_> {
                 .frame
                 .contains(|character: char| character.is_ascii_digit())
         {
-            // The end of a frame may be outside of the key's type.
+            // The end of a frame may be outside the key's type.
             for key in keys.iter_mut().filter(|key| key.value.ty.is_integer()) {
                 let kind = ScalarKind::Cast(Box::new(key.value.clone()));
                 key.value = Scalar {

@@ -1,4 +1,4 @@
-//! Translates expressions by their meaning. Everything that is not listed here is refused.
+//! Translates expressions by their meaning. Everything that is not listed here is rejected.
 //!
 //! Each result can be an operand: operators come with their parentheses. It has the type that Runi gives it.
 
@@ -223,7 +223,7 @@ impl<'a> TranslationScope<'a> {
         }
     }
 
-    /// For places where nothing else tells the type of a literal.
+    /// For positions where nothing else tells the type of a literal.
     pub(crate) fn value(&self, scalar: &Scalar) -> EmitResult<String> {
         let sql = self.scalar(scalar)?;
         let is_untyped = matches!(scalar.kind, ScalarKind::Literal(_)) && !sql.starts_with("cast(");
@@ -234,7 +234,7 @@ impl<'a> TranslationScope<'a> {
         }
     }
 
-    /// For places where another operand tells the type, so that a number needs no cast.
+    /// For positions where another operand tells the type, so that a number needs no cast.
     fn operand(&self, scalar: &Scalar) -> EmitResult<String> {
         match constant(scalar) {
             Some(text) if scalar.ty.is_integer() && text.parse::<u16>().is_ok() => {

@@ -7,7 +7,7 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 /// The largest number in `{…}` that PostgreSQL accepts.
 const MAX_REPETITIONS: u32 = 255;
 
-/// Whether a part of `text` matches a pattern in the syntax of Runi.
+/// Whether a part of `text` matches a pattern in Runi's syntax.
 pub(crate) fn matches(dialect: &dyn Dialect, text: &str, pattern: &str) -> EmitResult<String> {
     let written = regex_syntax::parse(pattern)
         .ok()
@@ -26,7 +26,7 @@ pub(super) fn replace(
     replacement: &str,
     flags: &str,
 ) -> EmitResult<String> {
-    let refused = || Unsupported::new(format!("the pattern `{pattern}` in `regexp_replace`"));
+    let rejected = || Unsupported::new(format!("the pattern `{pattern}` in `regexp_replace`"));
     if flags.contains(|flag| flag != 'g' && flag != 'i') {
         return Err(Unsupported::new(format!("the flags `{flags}`")));
     }
@@ -34,10 +34,10 @@ pub(super) fn replace(
         .case_insensitive(flags.contains('i'))
         .build()
         .parse(pattern)
-        .map_err(|_| refused())?;
+        .map_err(|_| rejected())?;
     // The engines also differ in where they go on after an empty match.
     if !has_one_match(&hir) || flags.contains('g') && hir.properties().minimum_len() == Some(0) {
-        return Err(refused());
+        return Err(rejected());
     }
     let groups = 1..=hir.properties().explicit_captures_len();
     let is_group = |after: &str| {
@@ -50,7 +50,7 @@ pub(super) fn replace(
         return Err(Unsupported::new(format!("the replacement `{replacement}`")));
     }
     let (pattern, all) = (
-        write(dialect, &hir, true).ok_or_else(refused)?,
+        write(dialect, &hir, true).ok_or_else(rejected)?,
         if flags.contains('g') { ", 'g'" } else { "" },
     );
     Ok(format!(
@@ -60,7 +60,7 @@ pub(super) fn replace(
     ))
 }
 
-/// Runi takes the first match at a place, and PostgreSQL the longest. They are the same if only single characters are repeated, greedily.
+/// Runi takes the first match at a position, and PostgreSQL the longest. They are the same if only single characters are repeated, greedily.
 fn has_one_match(hir: &Hir) -> bool {
     match hir.kind() {
         HirKind::Empty | HirKind::Literal(_) | HirKind::Class(_) | HirKind::Look(_) => true,

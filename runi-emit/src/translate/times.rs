@@ -24,12 +24,12 @@ pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
     let number = |name: &str, digits: u8| padded(&part(&time, name), digits);
     let word =
         |words: &str, name: &str| format!("split_part('{words}', ',', {})", part(&time, name));
-    let refused = || Unsupported::new(format!("the format `{format}`"));
+    let rejected = || Unsupported::new(format!("the format `{format}`"));
     let (mut pieces, mut rest) = (Vec::new(), format.to_owned());
     while let Some((before, after)) = rest.split_once('%') {
         pieces.extend((!before.is_empty()).then(|| text(before)));
         let mut after = after.chars();
-        pieces.push(match after.next().ok_or_else(refused)? {
+        pieces.push(match after.next().ok_or_else(rejected)? {
             'Y' => number("year", 4),
             'y' => format!("right({}, 2)", number("year", 4)),
             'm' => number("month", 2),
@@ -47,7 +47,7 @@ pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
             'F' => formatted(&time, "%Y-%m-%d")?,
             'T' => formatted(&time, "%H:%M:%S")?,
             '%' => text("%"),
-            _ => return Err(refused()),
+            _ => return Err(rejected()),
         });
         rest = after.collect();
     }
@@ -96,13 +96,13 @@ pub(super) fn date(dialect: &dyn Dialect, value: &str) -> EmitResult<String> {
 
 /// Null if the text is not a date in a format that has a year, a month, a day, and punctuation.
 pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitResult<String> {
-    let refused = || Unsupported::new(format!("the format `{format}`"));
+    let rejected = || Unsupported::new(format!("the format `{format}`"));
     let (mut pattern, mut fields, mut characters) =
         ("^".to_owned(), Vec::new(), format.chars().peekable());
     while let Some(character) = characters.next() {
         match character {
             '%' => {
-                let field = characters.next().ok_or_else(refused)?;
+                let field = characters.next().ok_or_else(rejected)?;
                 let most = if field == 'Y' { 4 } else { 2 };
                 let least = if characters.peek() == Some(&'%') {
                     most
@@ -113,7 +113,7 @@ pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitR
                 fields.push(field);
             }
             '-' | '/' | '.' => pattern += &format!("[{character}]"),
-            _ => return Err(refused()),
+            _ => return Err(rejected()),
         }
     }
     pattern.push('$');
@@ -122,7 +122,7 @@ pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitR
             .iter()
             .position(|field| *field == wanted)
             .filter(|_| fields.len() == 3)
-            .ok_or_else(refused)?
+            .ok_or_else(rejected)?
             + 1;
         Ok::<_, Unsupported>(padded(
             &format!(r"regexp_replace({value}, '{pattern}', '\{group}')"),

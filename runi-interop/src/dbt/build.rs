@@ -1,8 +1,8 @@
 //! Builds each resource after those that it reads, because its types follow from theirs.
 
-use super::jinja::{JinjaRenderer, TemplateEffects};
-use super::project::{DbtProject, DbtResource, ResourceConfig, items, plain, set, text};
-use super::report::{DbtFindings, DbtResourceKind, Effect, ImportRejection, ProjectLocation};
+use super::jinja::{Effects, Jinja};
+use super::project::{Config, Project, Resource, items, plain, set, text};
+use super::report::{Effect, Findings, Kind, Place, Rejection};
 use super::sql;
 use crate::names::contract_name;
 use crate::text::{one_line, prose};
@@ -40,7 +40,7 @@ pub(super) struct BuiltResource {
 }
 
 impl BuiltResource {
-    pub(super) fn new(resource: &DbtResource, schema: &Schema) -> Self {
+    pub(super) fn new(resource: &Resource, schema: &Schema) -> Self {
         let contract = Contract {
             version: Some(Version {
                 major: 1,
@@ -56,7 +56,7 @@ impl BuiltResource {
             on_fail: OnFail::Fail,
             ..Contract::new(contract_name(&resource.id))
         };
-        let folder = if resource.kind == DbtResourceKind::Test {
+        let folder = if resource.kind == Kind::Test {
             "tests/"
         } else {
             ""
@@ -111,9 +111,9 @@ pub(super) enum BuildState {
 }
 
 pub(super) struct ResourceBuilder<'p> {
-    pub(super) project: &'p DbtProject,
-    pub(super) jinja: JinjaRenderer,
-    pub(super) findings: DbtFindings,
+    pub(super) project: &'p Project,
+    pub(super) jinja: Jinja,
+    pub(super) findings: Findings,
     pub(super) states: BTreeMap<usize, BuildState>,
     pub(super) built: BTreeMap<usize, BuiltResource>,
     /// The generic tests of each resource.
@@ -124,7 +124,7 @@ pub(super) struct ResourceBuilder<'p> {
 }
 
 impl<'p> ResourceBuilder<'p> {
-    pub(super) fn run(project: &'p DbtProject, findings: DbtFindings) -> Self {
+    pub(super) fn run(project: &'p Project, findings: Findings) -> Self {
         let mut tests = BTreeMap::<usize, Vec<usize>>::new();
         for (position, resource) in project.resources.iter().enumerate() {
             resource
@@ -141,7 +141,7 @@ impl<'p> ResourceBuilder<'p> {
         let (states, built) = Default::default();
         let mut builder = Self {
             project,
-            jinja: JinjaRenderer::new(project),
+            jinja: Jinja::new(project),
             findings,
             states,
             built,
@@ -153,7 +153,7 @@ impl<'p> ResourceBuilder<'p> {
             .resources
             .iter()
             .enumerate()
-            .partition(|(_, resource)| resource.kind == DbtResourceKind::Test);
+            .partition(|(_, resource)| resource.kind == Kind::Test);
         others
             .iter()
             .for_each(|(position, _)| builder.build(*position));
@@ -193,58 +193,49 @@ impl<'p> ResourceBuilder<'p> {
             }
             Ok(None) => self.findings.add(
                 Effect::Ignored,
-                &resource.place,
+                &resource.location,
                 &resource.subject(),
                 "it is disabled",
             ),
-            Err(refusal) => self.findings.refuse(&resource.subject(), &refusal),
+            Err(rejection) => self.findings.reject(&resource.subject(), &rejection),
         }
     }
 
-    pub(super) fn changed(
-        &mut self,
-        resource: &DbtResource,
-        place: &ProjectLocation,
-        reason: &str,
-    ) {
+    pub(super) fn changed(&mut self, resource: &Resource, location: &Place, reason: &str) {
         self.findings
-            .add(Effect::Changed, place, &resource.subject(), reason);
+            .add(Effect::Changed, location, &resource.subject(), reason);
     }
 
     /// Removes a setting, and renders it. Those that are left at the end are reported.
     pub(super) fn take(
         &mut self,
         position: usize,
-        config: &mut ResourceConfig,
+        config: &mut Config,
         key: &str,
-    ) -> Result<Option<String>, ImportRejection> {
+    ) -> Result<Option<String>, Rejection> {
         let Some(setting) = config
             .remove(key)
             .filter(|setting| !setting.value.is_null())
         else {
             return Ok(None);
         };
-        self.text(position, &setting.place, &plain(&setting.value))
+        self.text(position, &setting.location, &plain(&setting.value))
             .map(Some)
     }
 
     pub(super) fn text(
         &mut self,
         position: usize,
-        place: &ProjectLocation,
+        location: &Place,
         template: &str,
-    ) -> Result<String, ImportRejection> {
-        let (text, effects) = self.jinja.render(position, place, template);
+    ) -> Result<String, Rejection> {
+        let (text, effects) = self.jinja.render(position, location, template);
         let text = text?;
-        self.report_values(&effects, |_| place.clone());
+        self.report_values(&effects, |_| location.clone());
         Ok(text)
     }
 
-    fn report_values(
-        &mut self,
-        effects: &TemplateEffects,
-        place: impl Fn(&str) -> ProjectLocation,
-    ) {
+    fn report_values(&mut self, effects: &Effects, location: impl Fn(&str) -> Place) {
         // The macro `generate_surrogate_key` asks for this one, and its value must never change.
         for name in effects
             .variables
@@ -253,7 +244,7 @@ impl<'p> ResourceBuilder<'p> {
         {
             self.findings.add(
                 Effect::Changed,
-                &place(name),
+                &location(name),
                 &format!("`var('{name}')`"),
                 "its value at the import is now a constant",
             );
@@ -264,12 +255,12 @@ impl<'p> ResourceBuilder<'p> {
                 self.project.library.target
             );
             self.findings
-                .add(Effect::Changed, &place("target"), "`target`", &reason);
+                .add(Effect::Changed, &location("target"), "`target`", &reason);
         }
         for name in &effects.defaults {
             self.findings.add(
                 Effect::Changed,
-                &place(name),
+                &location(name),
                 &format!("`env_var('{name}')`"),
                 "its default is now a constant",
             );
@@ -279,8 +270,8 @@ impl<'p> ResourceBuilder<'p> {
     pub(super) fn is_enabled(
         &mut self,
         position: usize,
-        config: &mut ResourceConfig,
-    ) -> Result<bool, ImportRejection> {
+        config: &mut Config,
+    ) -> Result<bool, Rejection> {
         Ok(self
             .take(position, config, "enabled")?
             .is_none_or(|enabled| !enabled.trim().eq_ignore_ascii_case("false")))
@@ -290,18 +281,18 @@ impl<'p> ResourceBuilder<'p> {
     fn resource(
         &mut self,
         position: usize,
-        resource: &DbtResource,
-    ) -> Result<Option<BuiltResource>, ImportRejection> {
+        resource: &Resource,
+    ) -> Result<Option<BuiltResource>, Rejection> {
         let mut config = resource.config.clone();
         let code = match &resource.generic {
             Some(generic) => generic.code(config.remove("where")),
             None => resource.code.clone(),
         };
-        let (_, effects) = self.jinja.render(position, &resource.place, &code);
+        let (_, effects) = self.jinja.render(position, &resource.location, &code);
         for (key, value) in effects.config {
             set(&mut config, &key, value, resource.line_with(&key));
         }
-        let tests_disabled = resource.kind == DbtResourceKind::Test
+        let tests_disabled = resource.kind == Kind::Test
             && effects
                 .reads
                 .iter()
@@ -310,32 +301,26 @@ impl<'p> ResourceBuilder<'p> {
             return Ok(None);
         }
         let mut built = match resource.kind {
-            DbtResourceKind::Seed => self.seed(position, resource, &mut config)?,
-            DbtResourceKind::Source => self.source(position, resource, &mut config)?,
-            _ if resource.place.file.ends_with(".py") => {
-                return Err(ImportRejection::new(
-                    &resource.place,
+            Kind::Seed => self.seed(position, resource, &mut config)?,
+            Kind::Source => self.source(position, resource, &mut config)?,
+            _ if resource.location.file.ends_with(".py") => {
+                return Err(Rejection::new(
+                    &resource.location,
                     "it is written in Python",
                 ));
             }
             _ => self.query(position, resource, &code)?,
         };
         match resource.kind {
-            DbtResourceKind::Model => {
-                self.materialize(position, resource, &mut config, &mut built)?
-            }
-            DbtResourceKind::Snapshot => {
-                self.snapshot(position, resource, &mut config, &mut built)?
-            }
-            DbtResourceKind::Test => {
-                built.warns = self.test_settings(position, resource, &mut config)?
-            }
+            Kind::Model => self.materialize(position, resource, &mut config, &mut built)?,
+            Kind::Snapshot => self.snapshot(position, resource, &mut config, &mut built)?,
+            Kind::Test => built.warns = self.test_settings(position, resource, &mut config)?,
             _ => {}
         }
         self.describe(position, resource, &mut config, &mut built);
         config
             .iter()
-            .for_each(|(key, setting)| self.findings.ignore(&setting.place, key));
+            .for_each(|(key, setting)| self.findings.ignore(&setting.location, key));
         Ok(Some(built))
     }
 
@@ -343,11 +328,11 @@ impl<'p> ResourceBuilder<'p> {
     fn render(
         &mut self,
         position: usize,
-        resource: &DbtResource,
+        resource: &Resource,
         code: &str,
-    ) -> Result<(String, TemplateEffects), ImportRejection> {
+    ) -> Result<(String, Effects), Rejection> {
         loop {
-            let (sql, effects) = self.jinja.render(position, &resource.place, code);
+            let (sql, effects) = self.jinja.render(position, &resource.location, code);
             let is_new = effects
                 .reads
                 .iter()
@@ -356,17 +341,18 @@ impl<'p> ResourceBuilder<'p> {
                 let Some(other) = self.project.resources.get(*read) else {
                     continue;
                 };
-                let place = resource.line_with(other.name.rsplit('.').next().unwrap_or_default());
+                let location =
+                    resource.line_with(other.name.rsplit('.').next().unwrap_or_default());
                 if self.depth > MAX_DEPTH || self.states.get(read) == Some(&BuildState::Started) {
-                    return Err(ImportRejection::new(
-                        &place,
+                    return Err(Rejection::new(
+                        &location,
                         format!("it is in a cycle with the {}", other.subject()),
                     ));
                 }
                 self.build(*read);
                 if !self.built.contains_key(read) {
-                    return Err(ImportRejection::new(
-                        &place,
+                    return Err(Rejection::new(
+                        &location,
                         format!("it needs the {}, which is not imported", other.subject()),
                     ));
                 }
@@ -380,9 +366,9 @@ impl<'p> ResourceBuilder<'p> {
     fn query(
         &mut self,
         position: usize,
-        resource: &DbtResource,
+        resource: &Resource,
         code: &str,
-    ) -> Result<BuiltResource, ImportRejection> {
+    ) -> Result<BuiltResource, Rejection> {
         let (sql, effects) = self.render(position, resource, code)?;
         let project = self.project;
         let ids: BTreeMap<&str, usize> = effects
@@ -395,9 +381,8 @@ impl<'p> ResourceBuilder<'p> {
             .filter_map(|(id, read)| Some(((*id).to_owned(), self.built.get(read)?.schema())))
             .collect();
         let translation = sql::translate(&sql, project.dialect, &relations);
-        let translation = translation.map_err(|remark| {
-            ImportRejection::new(&resource.line_with(&remark.near), remark.reason)
-        })?;
+        let translation = translation
+            .map_err(|remark| Rejection::new(&resource.line_with(&remark.near), remark.reason))?;
         for remark in &translation.remarks {
             self.changed(resource, &resource.line_with(&remark.near), &remark.reason);
         }
@@ -410,22 +395,19 @@ impl<'p> ResourceBuilder<'p> {
             .schema
             .columns
             .iter()
-            .filter(|_| resource.kind != DbtResourceKind::Test)
+            .filter(|_| resource.kind != Kind::Test)
         {
             if matches!(column.ty, DataType::Null | DataType::Interval) {
                 let reason = format!(
                     "a contract cannot store `{}`, whose type is `{}`; cast it",
                     column.name, column.ty
                 );
-                return Err(ImportRejection::new(
-                    &resource.line_with(&column.name),
-                    reason,
-                ));
+                return Err(Rejection::new(&resource.line_with(&column.name), reason));
             }
             if column.name.contains(['(', '.']) {
                 self.changed(
                     resource,
-                    &resource.place,
+                    &resource.location,
                     &format!("a column without an alias is now called `{}`", column.name),
                 );
             }
@@ -445,13 +427,13 @@ impl<'p> ResourceBuilder<'p> {
     fn materialize(
         &mut self,
         position: usize,
-        resource: &DbtResource,
-        config: &mut ResourceConfig,
+        resource: &Resource,
+        config: &mut Config,
         built: &mut BuiltResource,
-    ) -> Result<(), ImportRejection> {
-        let place = config.get("materialized").map_or_else(
-            || ProjectLocation::new(super::PROJECT_FILE, 1),
-            |setting| setting.place.clone(),
+    ) -> Result<(), Rejection> {
+        let location = config.get("materialized").map_or_else(
+            || Place::new(super::PROJECT_FILE, 1),
+            |setting| setting.location.clone(),
         );
         match self
             .take(position, config, "materialized")?
@@ -464,7 +446,7 @@ impl<'p> ResourceBuilder<'p> {
                     "such a model is now a file, which changes only when its scenario runs";
                 self.findings.add(
                     Effect::Changed,
-                    &place,
+                    &location,
                     &format!("`materialized: {kind}`"),
                     reason,
                 );
@@ -477,18 +459,18 @@ impl<'p> ResourceBuilder<'p> {
                 {
                     let columns = key(resource, config, built)?;
                     keep_rows(resource, built, "merge", columns);
-                    self.changed(resource, &place, "its rows are merged by `unique_key`; a run fails if the key is null or occurs twice");
+                    self.changed(resource, &location, "its rows are merged by `unique_key`; a run fails if the key is null or occurs twice");
                 } else {
                     self.changed(
                         resource,
-                        &place,
+                        &location,
                         "each run replaces all rows, so rows that have left its inputs are lost; see `mode=append`",
                     );
                 }
             }
             other => self.changed(
                 resource,
-                &place,
+                &location,
                 &format!(
                     "it is a Parquet file; what the materialization `{other}` does is not imported"
                 ),
@@ -500,17 +482,17 @@ impl<'p> ResourceBuilder<'p> {
     fn snapshot(
         &mut self,
         position: usize,
-        resource: &DbtResource,
-        config: &mut ResourceConfig,
+        resource: &Resource,
+        config: &mut Config,
         built: &mut BuiltResource,
-    ) -> Result<(), ImportRejection> {
-        let refuse = |reason: &str| ImportRejection::new(&resource.place, reason);
+    ) -> Result<(), Rejection> {
+        let reject = |reason: &str| Rejection::new(&resource.location, reason);
         let mut columns = key(resource, config, built)?;
         let strategy = self
             .take(position, config, "strategy")?
             .filter(|strategy| strategy == "timestamp" || strategy == "check");
         let strategy = strategy
-            .ok_or_else(|| refuse("only the strategies `timestamp` and `check` can be imported"))?;
+            .ok_or_else(|| reject("only the strategies `timestamp` and `check` can be imported"))?;
         let local = DataType::Timestamp {
             unit: runi_model::types::TimeUnit::Microsecond,
             zone: None,
@@ -520,7 +502,7 @@ impl<'p> ResourceBuilder<'p> {
             name => {
                 let field = name.and_then(|name| built.contract.field(&built.column(&name)?));
                 let field =
-                    field.ok_or_else(|| refuse("`updated_at` is not the name of a column"))?;
+                    field.ok_or_else(|| reject("`updated_at` is not the name of a column"))?;
                 match &field.ty {
                     DataType::Timestamp { .. } => (readable_name(&field.name), field.ty.clone()),
                     _ => (
@@ -547,13 +529,13 @@ impl<'p> ResourceBuilder<'p> {
             if setting.value != "ignore" && setting.value != false {
                 self.changed(
                     resource,
-                    &setting.place,
+                    &setting.location,
                     "a row that is gone stays valid; end it with `delete=` in the sink",
                 );
             }
         }
         let reason = "its history starts empty; it has `valid_from` and `valid_to`, but not `dbt_scd_id` and `dbt_updated_at`";
-        self.changed(resource, &resource.place, reason);
+        self.changed(resource, &resource.location, reason);
         built
             .contract
             .fields
@@ -569,8 +551,8 @@ impl<'p> ResourceBuilder<'p> {
     fn describe(
         &mut self,
         position: usize,
-        resource: &DbtResource,
-        config: &mut ResourceConfig,
+        resource: &Resource,
+        config: &mut Config,
         built: &mut BuiltResource,
     ) {
         for entry in &resource.properties {
@@ -578,22 +560,22 @@ impl<'p> ResourceBuilder<'p> {
                 .into_iter()
                 .chain(items(&entry.node, "columns"))
             {
-                let (place, name) = (
-                    ProjectLocation::new(&entry.file, node.line),
+                let (location, name) = (
+                    Place::new(&entry.file, node.line),
                     text(node, "name").unwrap_or_default(),
                 );
                 let description = self
                     .text(
                         position,
-                        &place,
+                        &location,
                         &text(node, "description").unwrap_or_default(),
                     )
-                    .unwrap_or_else(|refusal| {
+                    .unwrap_or_else(|rejection| {
                         self.findings.add(
                             Effect::Ignored,
-                            &place,
+                            &location,
                             &format!("the description of `{name}`"),
-                            &refusal.reason,
+                            &rejection.reason,
                         );
                         String::new()
                     });
@@ -611,7 +593,7 @@ impl<'p> ResourceBuilder<'p> {
                     Some(field) => field.description = one_line(&description),
                     None => self.findings.add(
                         Effect::Ignored,
-                        &place,
+                        &location,
                         &format!("column `{name}`"),
                         "the query does not return it",
                     ),
@@ -626,7 +608,7 @@ impl<'p> ResourceBuilder<'p> {
             .and_then(|meta| meta.value.as_object_mut());
         let owner = meta
             .and_then(|meta| meta.remove("owner"))
-            .or_else(|| group.map(crate::document::DocumentNode::to_value));
+            .or_else(|| group.map(crate::document::Node::to_value));
         config.retain(|_, setting| {
             setting
                 .value
@@ -647,20 +629,23 @@ impl<'p> ResourceBuilder<'p> {
 
 /// The columns of `unique_key`.
 fn key(
-    resource: &DbtResource,
-    config: &mut ResourceConfig,
+    resource: &Resource,
+    config: &mut Config,
     built: &BuiltResource,
-) -> Result<Vec<String>, ImportRejection> {
+) -> Result<Vec<String>, Rejection> {
     let setting = config
         .remove("unique_key")
-        .ok_or_else(|| ImportRejection::new(&resource.place, "`unique_key` is missing"))?;
+        .ok_or_else(|| Rejection::new(&resource.location, "`unique_key` is missing"))?;
     let names = setting.value.as_array().map_or_else(
         || vec![plain(&setting.value)],
         |names| names.iter().map(plain).collect(),
     );
     let column = |name: &String| {
         built.column(name).ok_or_else(|| {
-            ImportRejection::new(&setting.place, format!("the key `{name}` is not a column"))
+            Rejection::new(
+                &setting.location,
+                format!("the key `{name}` is not a column"),
+            )
         })
     };
     names.iter().map(column).collect()
@@ -668,7 +653,7 @@ fn key(
 
 /// Makes the output a Delta table with a key.
 fn keep_rows(
-    resource: &DbtResource,
+    resource: &Resource,
     built: &mut BuiltResource,
     mode: &'static str,
     columns: Vec<String>,

@@ -14,7 +14,7 @@ type FixtureRow = Vec<(String, Option<String>)>;
 impl ResourceBuilder<'_> {
     /// The position of the tested model, and the text of the example.
     pub(super) fn example(&self, unit: &YamlEntry) -> Result<(usize, String), ImportRejection> {
-        let refuse = |reason: &str| ImportRejection::new(&unit.place(), reason);
+        let reject = |reason: &str| ImportRejection::new(&unit.location(), reason);
         let position =
             text(&unit.node, "model").and_then(|model| self.project.by_name.get(&model).copied());
         let model = position.and_then(|position| {
@@ -24,7 +24,7 @@ impl ResourceBuilder<'_> {
                 self.built.get(&position)?,
             ))
         });
-        let (position, model, built) = model.ok_or_else(|| refuse("its model is not imported"))?;
+        let (position, model, built) = model.ok_or_else(|| reject("its model is not imported"))?;
         let is_default = |(name, value): (&str, &DocumentNode)| {
             name == "is_incremental" && value.to_value() == false
         };
@@ -35,7 +35,7 @@ impl ResourceBuilder<'_> {
             .flat_map(entries)
             .any(|(_, values)| !entries(values).all(is_default))
         {
-            return Err(refuse("an example cannot have `overrides`"));
+            return Err(reject("an example cannot have `overrides`"));
         }
         let title = text(&unit.node, "name")
             .unwrap_or_default()
@@ -59,7 +59,7 @@ impl ResourceBuilder<'_> {
                 .and_then(|read| Some((built.inputs.get(read)?, self.built.get(read)?)));
             match source {
                 Some((_, source)) if source.valid_from.is_some() => {
-                    return Err(refuse("the import does not translate rows of snapshots"));
+                    return Err(reject("the import does not translate rows of snapshots"));
                 }
                 Some((view, source)) => {
                     example += &format!("    Given {view}\n{}", self.table(unit, given, source)?)
@@ -70,7 +70,7 @@ impl ResourceBuilder<'_> {
         let expected = unit
             .node
             .get("expect")
-            .ok_or_else(|| refuse("`expect` is missing"))?;
+            .ok_or_else(|| reject("`expect` is missing"))?;
         Ok((
             position,
             example
@@ -85,7 +85,7 @@ impl ResourceBuilder<'_> {
     fn rows(
         &self,
         node: &DocumentNode,
-        place: &ProjectLocation,
+        location: &ProjectLocation,
     ) -> Result<Vec<FixtureRow>, ImportRejection> {
         match text(node, "format").as_deref().unwrap_or("dict") {
             "dict" => {
@@ -105,11 +105,11 @@ impl ResourceBuilder<'_> {
             "csv" => {
                 let csv = match text(node, "fixture").map(|name| self.project.fixtures.get(&name)) {
                     Some(file) => self.project.files.text(file.ok_or_else(|| {
-                        ImportRejection::new(place, "the file of its fixture is missing")
+                        ImportRejection::new(location, "the file of its fixture is missing")
                     })?)?,
                     None => text(node, "rows").unwrap_or_default(),
                 };
-                let records = read_csv(&csv, b',', place)?;
+                let records = read_csv(&csv, b',', location)?;
                 let Some((header, rows)) = records.split_first() else {
                     return Ok(Vec::new());
                 };
@@ -125,7 +125,7 @@ impl ResourceBuilder<'_> {
                     .collect())
             }
             other => Err(ImportRejection::new(
-                place,
+                location,
                 format!("an example cannot have rows in the format `{other}`"),
             )),
         }
@@ -137,13 +137,13 @@ impl ResourceBuilder<'_> {
         node: &DocumentNode,
         built: &BuiltResource,
     ) -> Result<String, ImportRejection> {
-        let place = ProjectLocation::new(&unit.file, node.line);
-        let rows = self.rows(node, &place)?;
+        let location = ProjectLocation::new(&unit.file, node.line);
+        let rows = self.rows(node, &location)?;
         let mut header: Vec<String> = Vec::new();
         for (name, _) in rows.iter().flatten() {
-            let column = built
-                .column(name)
-                .ok_or_else(|| ImportRejection::new(&place, format!("`{name}` is not a column")))?;
+            let column = built.column(name).ok_or_else(|| {
+                ImportRejection::new(&location, format!("`{name}` is not a column"))
+            })?;
             if !header.contains(&column) {
                 header.push(column);
             }
@@ -165,7 +165,7 @@ impl ResourceBuilder<'_> {
         let line = |cells: Option<Vec<String>>| {
             cells
                 .map(|cells| format!("      | {} |\n", cells.join(" | ")))
-                .ok_or_else(|| ImportRejection::new(&place, "a cell contains a line break"))
+                .ok_or_else(|| ImportRejection::new(&location, "a cell contains a line break"))
         };
         let mut table = line(header.iter().map(|name| cell(Some(name))).collect())?;
         for row in &rows {

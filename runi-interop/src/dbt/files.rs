@@ -1,4 +1,4 @@
-//! Reads the files of a project. Its author is not trusted, so no path and no link leads outside of its directory.
+//! Reads the files of a project. Its author is not trusted, so no path and no link leads outside its directory.
 
 use super::FORMAT;
 use super::report::{DbtFindings, ImportRejection, ProjectLocation};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 pub(super) enum ProjectFileError {
     #[error("`{path}` cannot be read: {error}")]
     Unreadable { path: String, error: std::io::Error },
-    #[error("`{path}` leads outside of the project; copy it into the project")]
+    #[error("`{path}` points outside the project; copy it into the project")]
     OutsideProject { path: String },
     #[error("`{path}` is a link to another kind of file")]
     LinkToOtherKind { path: String },
@@ -62,13 +62,13 @@ impl ProjectFiles {
     }
 
     pub(super) fn text_up_to(&self, path: &str, bytes: usize) -> Result<String, ImportRejection> {
-        let refuse = |error: ProjectFileError| {
+        let reject = |error: ProjectFileError| {
             ImportRejection::new(&ProjectLocation::new(path, 1), error.to_string())
         };
-        let real = self.resolve(path).map_err(refuse)?;
+        let real = self.resolve(path).map_err(reject)?;
         // A seed that is a link to `.env` or `profiles.yml` would copy passwords into the workspace.
         if real.extension() != Path::new(path).extension() {
-            return Err(refuse(ProjectFileError::LinkToOtherKind {
+            return Err(reject(ProjectFileError::LinkToOtherKind {
                 path: path.to_owned(),
             }));
         }
@@ -77,13 +77,13 @@ impl ProjectFiles {
             .metadata()
             .is_ok_and(|file| file.is_file() && file.len() <= bytes as u64)
         {
-            return Err(refuse(ProjectFileError::TooLarge {
+            return Err(reject(ProjectFileError::TooLarge {
                 path: path.to_owned(),
                 limit_mib: bytes >> 20,
             }));
         }
         let text = std::fs::read_to_string(real).map_err(|error| {
-            refuse(ProjectFileError::Unreadable {
+            reject(ProjectFileError::Unreadable {
                 path: path.to_owned(),
                 error,
             })
@@ -145,7 +145,7 @@ impl ProjectFiles {
                 self.names(&folder)
             };
             match names {
-                Err(reason) => findings.refuse(
+                Err(reason) => findings.reject(
                     &format!("directory `{folder}`"),
                     &ImportRejection::new(named, reason.to_string()),
                 ),

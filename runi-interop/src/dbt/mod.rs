@@ -1,4 +1,4 @@
-//! Turns a project of dbt into a workspace, without dbt and without a warehouse.
+//! Turns a dbt project into a workspace, without dbt and without a warehouse.
 //!
 //! ```text
 //! project, properties   files → resources with their settings
@@ -79,7 +79,7 @@ pub struct Options {
     pub variables: Vec<(String, String)>,
 }
 
-/// Reads the project in `directory`, and nothing outside of it. Writes nothing.
+/// Reads the project in `directory`, and nothing outside it. Writes nothing.
 ///
 /// # Errors
 /// `dbt_project.yml` cannot be read. Problems in other files are findings.

@@ -33,7 +33,7 @@ const MAPS: &[&str] = &[
 #[derive(Debug, Clone)]
 pub(super) struct ConfigValue {
     pub(super) value: Value,
-    pub(super) place: ProjectLocation,
+    pub(super) location: ProjectLocation,
 }
 
 pub(super) type ResourceConfig = BTreeMap<String, ConfigValue>;
@@ -46,7 +46,7 @@ pub(super) struct YamlEntry {
 }
 
 impl YamlEntry {
-    pub(super) fn place(&self) -> ProjectLocation {
+    pub(super) fn location(&self) -> ProjectLocation {
         ProjectLocation::new(&self.file, self.node.line)
     }
 }
@@ -61,7 +61,7 @@ pub(super) struct DbtResource {
     /// The directories of its files in the workspace, each followed by `/`.
     pub(super) folder: String,
     /// Where `code` begins.
-    pub(super) place: ProjectLocation,
+    pub(super) location: ProjectLocation,
     /// The template of its query.
     pub(super) code: String,
     pub(super) config: ResourceConfig,
@@ -83,7 +83,7 @@ impl DbtResource {
                 .next()
                 .is_some_and(|code| code.to_lowercase().contains(&text))
         };
-        self.place
+        self.location
             .below(self.code.lines().position(has_text).unwrap_or(0))
     }
 }
@@ -102,7 +102,7 @@ pub(super) struct DbtProject {
     pub(super) fixtures: BTreeMap<String, String>,
     /// The owners of groups.
     pub(super) groups: BTreeMap<String, DocumentNode>,
-    /// The file of DuckDB that the profile names.
+    /// The DuckDB file that the profile names.
     pub(super) database: Option<String>,
     settings: DocumentNode,
     taken: BTreeSet<String>,
@@ -119,14 +119,14 @@ impl DbtProject {
             ProjectFiles::new(directory).map_err(|error| unreadable(&error.to_string(), None))?;
         let settings = files
             .yaml(PROJECT_FILE)
-            .map_err(|refusal| unreadable(&refusal.reason, Some(refusal.place.line)))?;
+            .map_err(|rejection| unreadable(&rejection.reason, Some(rejection.location.line)))?;
         let name =
             text(&settings, "name").ok_or_else(|| unreadable("the key `name` is missing", None))?;
         let (target, output) = profile(&files, &settings).unzip();
         let adapter = output.as_ref().and_then(|output| text(output, "type"));
         let dialect = options.dialect.or_else(|| Dialect::named(adapter.as_deref()?)).unwrap_or_else(|| {
-            let reason = "the project has no profile for a known warehouse, so its SQL is read as that of DuckDB; choose with `--dialect`";
-            findings.add(Effect::Changed, &place_of(&settings, "profile"), "the dialect", reason);
+            let reason = "the project has no profile for a known warehouse, so its SQL is read as DuckDB SQL; choose with `--dialect`";
+            findings.add(Effect::Changed, &location_of(&settings, "profile"), "the dialect", reason);
             Dialect::DuckDb
         });
         let library = MacroLibrary::new(&name, dialect, target.unwrap_or_else(|| "dev".to_owned()));
@@ -153,14 +153,14 @@ impl DbtProject {
             .into_iter()
             .filter(|key| project.settings.get(key).is_some())
         {
-            findings.ignore(&place_of(&project.settings, key), key);
+            findings.ignore(&location_of(&project.settings, key), key);
         }
-        for (name, place) in project.library.unused_overrides() {
+        for (name, location) in project.library.unused_overrides() {
             findings.add(
                 Effect::Changed,
-                &place,
+                &location,
                 &format!("macro `{name}`"),
-                "the import calls the original of dbt or its package instead",
+                "the import calls the original dbt or package macro instead",
             );
         }
         if project.files.exists(".dbtignore") {
@@ -210,17 +210,17 @@ impl DbtProject {
             let file = format!("{folder}/{PROJECT_FILE}");
             let settings = match self.files.yaml(&file) {
                 Ok(settings) => settings,
-                Err(refusal) => {
+                Err(rejection) => {
                     findings.add(
                         Effect::Ignored,
-                        &refusal.place,
+                        &rejection.location,
                         &format!("package `{folder}`"),
-                        &refusal.reason,
+                        &rejection.reason,
                     );
                     continue;
                 }
             };
-            let (name, place) = (
+            let (name, location) = (
                 text(&settings, "name").unwrap_or_default(),
                 ProjectLocation::new(&file, 1),
             );
@@ -228,7 +228,7 @@ impl DbtProject {
                 let paths = paths(&settings, key, default);
                 let files = paths.iter().flat_map(|path| {
                     self.files
-                        .below(&format!("{folder}/{path}"), &place, findings)
+                        .below(&format!("{folder}/{path}"), &location, findings)
                 });
                 files.filter(|file| file.ends_with(".sql")).collect()
             };
@@ -239,14 +239,14 @@ impl DbtProject {
             for file in macros {
                 match self.files.text(&file) {
                     Ok(code) => self.library.add(&name, &file, &code),
-                    Err(refusal) => findings.refuse(&format!("file `{file}`"), &refusal),
+                    Err(rejection) => findings.reject(&format!("file `{file}`"), &rejection),
                 }
             }
             if !models.is_empty() {
                 let reason = "only the macros of packages are imported; copy the models that you need into the project";
                 findings.add(
                     Effect::NotImported,
-                    &place,
+                    &location,
                     &format!("the models of the package `{name}`"),
                     reason,
                 );
@@ -266,7 +266,7 @@ impl DbtProject {
             for root in paths(&self.settings, &key, &default) {
                 for file in self
                     .files
-                    .below(&root, &place_of(&self.settings, &key), findings)
+                    .below(&root, &location_of(&self.settings, &key), findings)
                 {
                     let inner: Vec<String> = file
                         .get(root.len() + 1..)
@@ -287,8 +287,8 @@ impl DbtProject {
                     } else {
                         self.read_file(section, &file, &inner, findings)
                     };
-                    if let Err(refusal) = read {
-                        findings.refuse(&format!("file `{file}`"), &refusal);
+                    if let Err(rejection) = read {
+                        findings.reject(&format!("file `{file}`"), &rejection);
                     }
                 }
             }
@@ -314,7 +314,7 @@ impl DbtProject {
             return Ok(());
         };
         let (name, extension) = last.rsplit_once('.').unwrap_or((last, ""));
-        let place = ProjectLocation::new(file, 1);
+        let location = ProjectLocation::new(file, 1);
         match (section, folders.first().map(String::as_str), extension) {
             (_, _, "md") | ("macro", _, "sql") | ("test", Some("generic"), "sql") => {
                 self.library.add(&self.name, file, &self.files.text(file)?);
@@ -323,7 +323,13 @@ impl DbtProject {
                 self.fixtures.insert(name.to_owned(), file.to_owned());
             }
             ("seed", _, "csv") => {
-                self.add(DbtResourceKind::Seed, name, folders, place, String::new())?;
+                self.add(
+                    DbtResourceKind::Seed,
+                    name,
+                    folders,
+                    location,
+                    String::new(),
+                )?;
             }
             ("model" | "test", _, "sql") => {
                 let kind = if section == "model" {
@@ -331,10 +337,16 @@ impl DbtProject {
                 } else {
                     DbtResourceKind::Test
                 };
-                self.add(kind, name, folders, place, self.files.text(file)?)?;
+                self.add(kind, name, folders, location, self.files.text(file)?)?;
             }
             ("model", _, "py") => {
-                self.add(DbtResourceKind::Model, name, folders, place, String::new())?;
+                self.add(
+                    DbtResourceKind::Model,
+                    name,
+                    folders,
+                    location,
+                    String::new(),
+                )?;
             }
             ("snapshot", _, "sql") => {
                 let code = self.files.text(file)?;
@@ -344,7 +356,7 @@ impl DbtProject {
                     .collect();
                 if blocks.is_empty() {
                     return Err(ImportRejection::new(
-                        &place,
+                        &location,
                         "it has no complete `snapshot` block",
                     ));
                 }
@@ -353,14 +365,14 @@ impl DbtProject {
                         DbtResourceKind::Snapshot,
                         block.name,
                         folders,
-                        place.below(block.line),
+                        location.below(block.line),
                         block.body().to_owned(),
                     )?;
                 }
             }
             ("analysis", _, "sql") => findings.add(
                 Effect::Ignored,
-                &place,
+                &location,
                 &format!("analysis `{name}`"),
                 "dbt does not run it either",
             ),
@@ -375,7 +387,7 @@ impl DbtProject {
         kind: DbtResourceKind,
         name: &str,
         folders: &[String],
-        place: ProjectLocation,
+        location: ProjectLocation,
         code: String,
     ) -> Result<usize, ImportRejection> {
         let position = self.resources.len();
@@ -386,8 +398,8 @@ impl DbtProject {
                 .and_then(|other| self.resources.get(*other))
             {
                 return Err(ImportRejection::new(
-                    &place,
-                    format!("`{}` defines `{name}`, too", other.place.file),
+                    &location,
+                    format!("`{}` defines `{name}`, too", other.location.file),
                 ));
             }
             self.by_name.insert(name.to_owned(), position);
@@ -429,7 +441,7 @@ impl DbtProject {
             name: name.to_owned(),
             id,
             folder,
-            place,
+            location,
             code,
             config,
             properties: Vec::new(),
@@ -487,7 +499,7 @@ fn paths(settings: &DocumentNode, key: &str, default: &str) -> Vec<String> {
         .collect()
 }
 
-fn place_of(settings: &DocumentNode, key: &str) -> ProjectLocation {
+fn location_of(settings: &DocumentNode, key: &str) -> ProjectLocation {
     ProjectLocation::new(PROJECT_FILE, settings.get(key).map_or(1, |node| node.line))
 }
 
@@ -496,7 +508,7 @@ pub(super) fn set(
     config: &mut ResourceConfig,
     key: &str,
     mut value: Value,
-    place: ProjectLocation,
+    location: ProjectLocation,
 ) {
     if let (
         Some(ConfigValue {
@@ -509,7 +521,7 @@ pub(super) fn set(
         earlier.append(later);
         *later = earlier;
     }
-    config.insert(key.to_owned(), ConfigValue { value, place });
+    config.insert(key.to_owned(), ConfigValue { value, location });
 }
 
 pub(super) fn text(node: &DocumentNode, key: &str) -> Option<String> {

@@ -51,7 +51,7 @@ impl DbtProject {
             .filter(|(section, _)| !["version", "macros", "anchors"].contains(section))
         {
             if list.list().is_none() && !list.is_null() {
-                findings.refuse(
+                findings.reject(
                     &format!("`{section}`"),
                     &ImportRejection::new(
                         &ProjectLocation::new(&document.file, list.line),
@@ -73,7 +73,7 @@ impl DbtProject {
                             DbtResourceKind::Snapshot,
                             &name,
                             folders,
-                            entry.place(),
+                            entry.location(),
                             format!("select * from {{{{ {relation} }}}}"),
                         );
                         read = added
@@ -86,7 +86,7 @@ impl DbtProject {
                         Some(position) => self.describe(*position, &entry, folders, findings),
                         None => findings.add(
                             Effect::Ignored,
-                            &entry.place(),
+                            &entry.location(),
                             &subject,
                             "the project has no file with this name",
                         ),
@@ -106,13 +106,13 @@ impl DbtProject {
                     }
                     _ => findings.add(
                         Effect::Ignored,
-                        &entry.place(),
+                        &entry.location(),
                         &subject,
                         "the import does not translate it",
                     ),
                 }
-                if let Err(refusal) = read {
-                    findings.refuse(&subject, &refusal);
+                if let Err(rejection) = read {
+                    findings.reject(&subject, &rejection);
                 }
             }
         }
@@ -183,7 +183,7 @@ impl DbtProject {
                     DbtResourceKind::Source,
                     &full_name,
                     &[],
-                    table.place(),
+                    table.location(),
                     String::new(),
                 )?,
             };
@@ -202,7 +202,7 @@ impl DbtProject {
                 );
                 findings.add(
                     Effect::Changed,
-                    &table.place(),
+                    &table.location(),
                     &format!("source `{full_name}`"),
                     &reason,
                 );
@@ -213,14 +213,14 @@ impl DbtProject {
                     .entry("identifier".to_owned())
                     .or_insert_with(|| ConfigValue {
                         value: identifier.into(),
-                        place: table.place(),
+                        location: table.location(),
                     });
                 resource
                     .config
                     .entry("schema".to_owned())
                     .or_insert_with(|| ConfigValue {
                         value: source.into(),
-                        place: entry.place(),
+                        location: entry.location(),
                     });
             }
         }
@@ -268,10 +268,11 @@ impl DbtProject {
             .chain(columns.iter().map(|column| (text(column, "name"), column)))
         {
             for test in items(node, "tests").iter().chain(items(node, "data_tests")) {
-                let place = ProjectLocation::new(&entry.file, test.line);
-                if let Err(refusal) = self.add_test(position, column.clone(), test, folders, &place)
+                let location = ProjectLocation::new(&entry.file, test.line);
+                if let Err(rejection) =
+                    self.add_test(position, column.clone(), test, folders, &location)
                 {
-                    findings.refuse("a test", &refusal);
+                    findings.reject("a test", &rejection);
                 }
             }
         }
@@ -283,7 +284,7 @@ impl DbtProject {
         column: Option<String>,
         test: &DocumentNode,
         folders: &[String],
-        place: &ProjectLocation,
+        location: &ProjectLocation,
     ) -> Result<(), ImportRejection> {
         let named = test
             .scalar()
@@ -294,7 +295,7 @@ impl DbtProject {
                 .next()
                 .map(|(name, body)| (name.to_owned(), body))
         });
-        let (name, body) = named.ok_or_else(|| ImportRejection::new(place, "it has no name"))?;
+        let (name, body) = named.ok_or_else(|| ImportRejection::new(location, "it has no name"))?;
         let nested = |key: &str| body.get(key).into_iter().flat_map(entries);
         let (settings, given): (Vec<_>, Vec<_>) =
             entries(body).partition(|(key, _)| OF_TESTS.contains(key));
@@ -325,7 +326,7 @@ impl DbtProject {
             DbtResourceKind::Test,
             &title,
             folders,
-            place.clone(),
+            location.clone(),
             String::new(),
         )?;
         if let Some(resource) = self.resources.get_mut(position) {
@@ -334,7 +335,7 @@ impl DbtProject {
                     &mut resource.config,
                     key,
                     node.to_value(),
-                    ProjectLocation::new(&place.file, node.line),
+                    ProjectLocation::new(&location.file, node.line),
                 );
             }
             resource.generic = Some(GenericTest {

@@ -129,14 +129,14 @@ impl ProjectLocation {
 /// Why something cannot be imported.
 #[derive(Debug, Clone)]
 pub(super) struct ImportRejection {
-    pub(super) place: ProjectLocation,
+    pub(super) location: ProjectLocation,
     pub(super) reason: String,
 }
 
 impl ImportRejection {
-    pub(super) fn new(place: &ProjectLocation, reason: impl Into<String>) -> Self {
+    pub(super) fn new(location: &ProjectLocation, reason: impl Into<String>) -> Self {
         Self {
-            place: place.clone(),
+            location: location.clone(),
             reason: reason.into(),
         }
     }
@@ -150,37 +150,37 @@ impl DbtFindings {
     pub(super) fn add(
         &mut self,
         effect: Effect,
-        place: &ProjectLocation,
+        location: &ProjectLocation,
         subject: &str,
         reason: &str,
     ) {
         let short = |text: &str| one_line(text).chars().take(500).collect();
         self.0.insert(DbtFinding {
             effect,
-            file: one_line(&place.file),
-            line: place.line,
+            file: one_line(&location.file),
+            line: location.line,
             subject: short(subject),
             reason: short(reason),
         });
     }
 
-    pub(super) fn refuse(&mut self, subject: &str, refusal: &ImportRejection) {
+    pub(super) fn reject(&mut self, subject: &str, rejection: &ImportRejection) {
         self.add(
             Effect::NotImported,
-            &refusal.place,
+            &rejection.location,
             subject,
-            &refusal.reason,
+            &rejection.reason,
         );
     }
 
     /// Reports a key of a file that the import does not use.
-    pub(super) fn ignore(&mut self, place: &ProjectLocation, key: &str) {
+    pub(super) fn ignore(&mut self, location: &ProjectLocation, key: &str) {
         let reason = match key {
             "pre_hook" | "post_hook" | "pre-hook" | "post-hook" | "on-run-start" | "on-run-end"
             | "sql_header" => {
                 return self.add(
                     Effect::Changed,
-                    place,
+                    location,
                     &format!("`{key}`"),
                     "Runi does not run these statements",
                 );
@@ -198,6 +198,6 @@ impl DbtFindings {
             "constraints" => "add the rules to the contract",
             _ => "the import does not translate it",
         };
-        self.add(Effect::Ignored, place, &format!("`{key}`"), reason);
+        self.add(Effect::Ignored, location, &format!("`{key}`"), reason);
     }
 }

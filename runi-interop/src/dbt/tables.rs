@@ -21,7 +21,7 @@ pub(super) const CONNECTION: &str = "warehouse";
 pub(super) fn read_csv(
     text: &str,
     delimiter: u8,
-    place: &ProjectLocation,
+    location: &ProjectLocation,
 ) -> Result<Vec<csv::StringRecord>, ImportRejection> {
     let mut reader = csv::ReaderBuilder::new()
         .has_headers(false)
@@ -33,7 +33,7 @@ pub(super) fn read_csv(
             .and_then(|position| usize::try_from(position.line()).ok())
             .unwrap_or(1);
         ImportRejection::new(
-            &place.below(line.saturating_sub(1)),
+            &location.below(line.saturating_sub(1)),
             "the row has another number of cells than the header",
         )
     })
@@ -88,11 +88,11 @@ impl ResourceBuilder<'_> {
         &self,
         column: &str,
         name: &str,
-        place: &ProjectLocation,
+        location: &ProjectLocation,
     ) -> Result<DataType, ImportRejection> {
         data_type(name, self.project.dialect).ok_or_else(|| {
             ImportRejection::new(
-                place,
+                location,
                 format!("the import does not know the type `{name}` of `{column}`"),
             )
         })
@@ -104,7 +104,7 @@ impl ResourceBuilder<'_> {
         resource: &DbtResource,
         config: &mut ResourceConfig,
     ) -> Result<BuiltResource, ImportRejection> {
-        self.csv(position, resource, config, &resource.place.file)
+        self.csv(position, resource, config, &resource.location.file)
     }
 
     /// Copies a CSV file, with the names and the nulls that the table would have in the warehouse.
@@ -115,7 +115,7 @@ impl ResourceBuilder<'_> {
         config: &mut ResourceConfig,
         file: &str,
     ) -> Result<BuiltResource, ImportRejection> {
-        let place = ProjectLocation::new(file, 1);
+        let location = ProjectLocation::new(file, 1);
         let delimiter = self
             .take(position, config, "delimiter")?
             .and_then(|text| text.bytes().next())
@@ -123,11 +123,11 @@ impl ResourceBuilder<'_> {
         let records = read_csv(
             &self.project.files.text_up_to(file, MAX_CSV_BYTES)?,
             delimiter,
-            &place,
+            &location,
         )?;
         let (header, rows) = records
             .split_first()
-            .ok_or_else(|| ImportRejection::new(&place, "the file has no header"))?;
+            .ok_or_else(|| ImportRejection::new(&location, "the file has no header"))?;
         let declared = config.remove("column_types");
         let is_null =
             |cell: &str| cell.trim().is_empty() || cell.trim().eq_ignore_ascii_case("null");
@@ -135,14 +135,14 @@ impl ResourceBuilder<'_> {
         for (at, name) in header.iter().map(str::trim).enumerate() {
             let types = declared
                 .iter()
-                .filter_map(|setting| Some((setting.value.as_object()?, &setting.place)));
-            let mut types = types.flat_map(|(types, place)| {
-                types.iter().map(move |(column, ty)| (column, ty, place))
+                .filter_map(|setting| Some((setting.value.as_object()?, &setting.location)));
+            let mut types = types.flat_map(|(types, location)| {
+                types.iter().map(move |(column, ty)| (column, ty, location))
             });
             let ty = match types.find(|(column, ..)| column.eq_ignore_ascii_case(name)) {
-                Some((_, ty, place)) => {
-                    let ty = self.text(position, place, &plain(ty))?;
-                    self.known_type(name, &ty, place)?
+                Some((_, ty, location)) => {
+                    let ty = self.text(position, location, &plain(ty))?;
+                    self.known_type(name, &ty, location)?
                 }
                 None => {
                     let mut cells = rows
@@ -154,7 +154,7 @@ impl ResourceBuilder<'_> {
                         && cells
                             .all(|cell| chrono::DateTime::parse_from_rfc3339(cell.trim()).is_ok())
                     {
-                        self.changed(resource, &place, &format!("`{name}` is a text, and can be a time in dbt; set its `column_types`"));
+                        self.changed(resource, &location, &format!("`{name}` is a string, but dbt may read it as a time; set its `column_types`"));
                     }
                     ty
                 }
@@ -168,7 +168,7 @@ impl ResourceBuilder<'_> {
         if header.iter().any(|name| name != name.to_lowercase()) {
             self.changed(
                 resource,
-                &place,
+                &location,
                 "the names of its columns are now in lower case",
             );
         }
@@ -217,28 +217,28 @@ impl ResourceBuilder<'_> {
             // An address can contain a password, so it must not get into a message.
             if !file.ends_with(".csv") || file.contains("://") {
                 return Err(ImportRejection::new(
-                    &resource.place,
+                    &resource.location,
                     "its `external_location` is not the path of a CSV file in the project",
                 ));
             }
             self.changed(
                 resource,
-                &resource.place,
+                &resource.location,
                 "scenarios read a copy of its file in `data/`",
             );
             return self
                 .csv(position, resource, config, &file)
-                .map_err(|refusal| ImportRejection::new(&resource.place, refusal.reason));
+                .map_err(|rejection| ImportRejection::new(&resource.location, rejection.reason));
         }
         let mut built = BuiltResource::new(resource, &self.declared_columns(resource)?);
         let schema = self.take(position, config, "schema")?.unwrap_or_default();
         let quoted = |text: &str| {
             write::text(text).ok_or_else(|| {
-                ImportRejection::new(&resource.place, "its name contains a line break")
+                ImportRejection::new(&resource.location, "its name contains a line break")
             })
         };
         let table = quoted(&format!("{schema}.{table}"))?;
-        let (location, reason) = match (self.project.dialect, &self.project.database) {
+        let (data_location, reason) = match (self.project.dialect, &self.project.database) {
             (Dialect::DuckDb, Some(file)) => (
                 format!("type=duckdb, path={}, table={table}", quoted(file)?),
                 format!("scenarios expect `{file}` in the workspace"),
@@ -260,8 +260,8 @@ impl ResourceBuilder<'_> {
                 )
             }
         };
-        self.changed(resource, &resource.place, &reason);
-        built.location = location;
+        self.changed(resource, &resource.location, &reason);
+        built.location = data_location;
         // Whole numbers of all sizes are read as `int64`.
         built.contract.drift.retyped = OnFail::Warn;
         Ok(built)
@@ -294,13 +294,13 @@ impl ResourceBuilder<'_> {
         }
         let unknown = || {
             let reason = "the types of its columns are unknown; run `dbt docs generate`, or give each column a `data_type`";
-            ImportRejection::new(&resource.place, reason)
+            ImportRejection::new(&resource.location, reason)
         };
         let mut schema = Schema::default();
         for (name, ty) in columns {
             let (name, ty) = name.zip(ty).ok_or_else(unknown)?;
             schema.columns.push(Column {
-                ty: self.known_type(&name, &ty, &resource.place)?,
+                ty: self.known_type(&name, &ty, &resource.location)?,
                 name: name.to_lowercase(),
                 nullable: true,
             });
@@ -311,7 +311,7 @@ impl ResourceBuilder<'_> {
         if !is_complete {
             self.changed(
                 resource,
-                &resource.place,
+                &resource.location,
                 "it has only the columns that are listed here, also for `select *`",
             );
         }

@@ -191,13 +191,13 @@ impl<'p> ResourceBuilder<'p> {
         {
             self.changed(
                 test,
-                &setting.place,
+                &setting.location,
                 &format!("one row is enough for the test to fail, whatever `{key}` says"),
             );
         }
         let warns = self.warns(position, config)?;
         if !warns {
-            self.changed(test, &test.place, "it is a scenario of its own; if it fails, the models that read the tested one may run anyway");
+            self.changed(test, &test.location, "it is a scenario of its own; if it fails, the models that read the tested one may run anyway");
         }
         Ok(warns)
     }
@@ -229,7 +229,7 @@ impl<'p> ResourceBuilder<'p> {
         }
         config
             .iter()
-            .for_each(|(key, setting)| self.findings.ignore(&setting.place, key));
+            .for_each(|(key, setting)| self.findings.ignore(&setting.location, key));
         Some((generic, tested.column(generic.column.as_ref()?)?, on_fail))
     }
 
@@ -299,7 +299,7 @@ impl<'p> ResourceBuilder<'p> {
         let to = format!("{{{{ {} }}}}", expression(generic.arguments.get("to")?));
         let position = *self
             .jinja
-            .render(test, &tested.place, &to)
+            .render(test, &tested.location, &to)
             .1
             .reads
             .first()?;

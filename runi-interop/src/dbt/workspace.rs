@@ -1,4 +1,4 @@
-//! Writes the files of the workspace, and leaves out what the compiler refuses. So the result always passes `runi check`.
+//! Writes the files of the workspace, and leaves out what the compiler rejects. So the result always passes `runi check`.
 
 use super::build::{BuiltResource, ResourceBuilder};
 use super::project::{DbtResource, ONE_ROW, YamlEntry, text};
@@ -43,19 +43,19 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportEr
     for unit in &project.unit_tests {
         match builder.example(unit) {
             Ok((model, example)) => examples.entry(model).or_default().push((unit, example)),
-            Err(refusal) => builder.findings.refuse(&unit_subject(unit), &refusal),
+            Err(rejection) => builder.findings.reject(&unit_subject(unit), &rejection),
         }
     }
     // Each iteration leaves something out, or ends the loop.
     let mut files = loop {
-        let (files, mut refused) = builder.files(&examples);
-        if refused.is_empty() {
-            refused = builder.check(&files)?;
+        let (files, mut rejected) = builder.files(&examples);
+        if rejected.is_empty() {
+            rejected = builder.check(&files)?;
         }
-        if refused.is_empty() {
+        if rejected.is_empty() {
             break files;
         }
-        for (position, reason) in refused {
+        for (position, reason) in rejected {
             builder.leave_out(position, &reason, &mut examples);
         }
     };
@@ -94,10 +94,13 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportEr
         );
     }
     for (unit, _) in examples.values().flatten() {
-        let reason = "the rows of an example must keep the rules of their contracts, and get values for required columns";
-        builder
-            .findings
-            .add(Effect::Changed, &unit.place(), &unit_subject(unit), reason);
+        let reason = "the rows of an example must satisfy the rules of their contracts, and get values for required columns";
+        builder.findings.add(
+            Effect::Changed,
+            &unit.location(),
+            &unit_subject(unit),
+            reason,
+        );
     }
     files.insert(".gitignore".to_owned(), ".runi/\n/out/\n".to_owned());
     Ok(Import {
@@ -117,7 +120,7 @@ impl ResourceBuilder<'_> {
 
     /// The files that the compiler reads, and the resources whose contracts cannot be written.
     fn files(&self, examples: &ExamplesByModel<'_>) -> (GeneratedFiles, BTreeMap<usize, String>) {
-        let (mut files, mut refused) = (
+        let (mut files, mut rejected) = (
             GeneratedFiles::from([(MANIFEST.to_owned(), self.manifest())]),
             BTreeMap::new(),
         );
@@ -125,7 +128,7 @@ impl ResourceBuilder<'_> {
             if resource.kind != DbtResourceKind::Test {
                 match write::contract(&built.contract) {
                     Ok(text) => files.insert(contract_path(resource), text),
-                    Err(error) => refused.insert(position, error.to_string()),
+                    Err(error) => rejected.insert(position, error.to_string()),
                 };
             }
             if built.sql.is_some() || built.csv.is_some() {
@@ -149,7 +152,7 @@ impl ResourceBuilder<'_> {
                 files.insert(format!("data/{ONE_ROW}.csv"), "id\n1\n".to_owned());
             }
         }
-        (files, refused)
+        (files, rejected)
     }
 
     /// The first error of each resource.
@@ -173,7 +176,7 @@ impl ResourceBuilder<'_> {
                 (feature_path(resource), position),
             ]
         });
-        let (owners, mut refused): (BTreeMap<String, usize>, _) =
+        let (owners, mut rejected): (BTreeMap<String, usize>, _) =
             (paths.collect(), BTreeMap::new());
         // Data is not among the files.
         for error in report
@@ -184,14 +187,14 @@ impl ResourceBuilder<'_> {
             let owner = owners
                 .get(&*error.place.path)
                 .ok_or_else(|| failed(error.message.clone()))?;
-            refused.entry(*owner).or_insert_with(|| {
+            rejected.entry(*owner).or_insert_with(|| {
                 format!(
-                    "the compiler refuses it: {} ({})",
+                    "the compiler rejects it: {} ({})",
                     error.message, error.code
                 )
             });
         }
-        Ok(refused)
+        Ok(rejected)
     }
 
     /// Leaves out the examples of a resource. If it has none, leaves out the resource and all that need it.
@@ -200,9 +203,9 @@ impl ResourceBuilder<'_> {
         let mut open = vec![(position, reason.to_owned())];
         while let Some((position, reason)) = open.pop() {
             for (unit, _) in examples.remove(&position).unwrap_or_default() {
-                self.findings.refuse(
+                self.findings.reject(
                     &unit_subject(unit),
-                    &ImportRejection::new(&unit.place(), &reason),
+                    &ImportRejection::new(&unit.location(), &reason),
                 );
             }
             let Some(resource) = self
@@ -216,9 +219,9 @@ impl ResourceBuilder<'_> {
             let Some(built) = self.built.remove(&position) else {
                 continue;
             };
-            self.findings.refuse(
+            self.findings.reject(
                 &resource.subject(),
-                &ImportRejection::new(&resource.place, reason),
+                &ImportRejection::new(&resource.location, reason),
             );
             let reason = format!("it needs the {}, which is not imported", resource.subject());
             for test in built
@@ -226,8 +229,10 @@ impl ResourceBuilder<'_> {
                 .iter()
                 .filter_map(|test| self.project.resources.get(*test))
             {
-                self.findings
-                    .refuse(&test.subject(), &ImportRejection::new(&test.place, &reason));
+                self.findings.reject(
+                    &test.subject(),
+                    &ImportRejection::new(&test.location, &reason),
+                );
             }
             open.extend(
                 self.built
@@ -274,7 +279,7 @@ impl ResourceBuilder<'_> {
         let (id, name) = (&resource.id, &built.contract.name);
         let mut lines = vec![format!(
             "# Imported from {}\nFeature: {id}\n\nScenario: {id}",
-            one_line(&resource.place.file)
+            one_line(&resource.location.file)
         )];
         if built.csv.is_some() {
             lines.push(format!(

@@ -107,7 +107,7 @@ fn document_with(
         schema["deprecated"] = json!(true);
     }
     schema["type"] = json!("object");
-    // `@key` refuses null, too.
+    // `@key` rejects null, too.
     let is_required = |field: &Field| {
         field.is_required()
             || contract

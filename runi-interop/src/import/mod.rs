@@ -47,7 +47,7 @@ pub enum Format {
     /// Open Data Contract Standard, YAML.
     Odcs,
     Csv,
-    /// Workbooks of Excel and LibreOffice.
+    /// Excel and LibreOffice workbooks.
     Spreadsheet,
     /// JSON lines, arrays and documents.
     Json,
@@ -195,7 +195,7 @@ pub struct Options {
     pub values: bool,
     /// Columns whose values the contract of a sample never contains.
     pub sensitive: Vec<String>,
-    /// The names of the contracts for these tables of SQL. By default, a contract has the name of its table, without the schema.
+    /// The names of the contracts for these SQL tables. By default, a contract has the name of its table, without the schema.
     pub tables: BTreeMap<TableName, String>,
 }
 
@@ -239,7 +239,7 @@ pub fn import(format: Format, input: &Input<'_>) -> Result<Imported, ImportError
         return Err(ImportError::too_large(format.name(), message));
     }
     let imported = match format {
-        // These check the contracts themselves, to report errors at the matching place in the source.
+        // These check the contracts themselves, to report errors at the matching location in the source.
         Format::Go => return go::import(input),
         Format::Rust => return rust::import(input),
         Format::JsonSchema => json_schema::import(input),

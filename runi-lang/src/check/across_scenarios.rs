@@ -4,7 +4,7 @@
 use super::api::{ContractEntry, EndpointFacts, GoldenInput, ScenarioFacts};
 use super::column_match::SourceColumnMatch;
 use super::computed::shown_of_computed;
-use super::conformance::field_place;
+use super::conformance::field_span;
 use super::file_set::fold_case;
 use super::labeled::{
     LabeledColumn, LabeledEndpoint, LabeledSinks, LabeledSources, LinkResolver, WorkspaceScenarios,
@@ -244,7 +244,7 @@ fn goldens_into_inputs(
     }
 }
 
-/// The place of an endpoint of the scenario at this position.
+/// The span of an endpoint of the scenario at this position.
 fn place(scenarios: &WorkspaceScenarios<'_>, scenario: usize, endpoint: &EndpointFacts) -> Place {
     endpoint.place(scenarios.get(scenario).map_or("", |(file, _)| file))
 }
@@ -301,7 +301,7 @@ fn sinks_read_by<'f>(
         .collect()
 }
 
-/// A source with a contract, and its place.
+/// A source with a contract, and its span.
 struct ContractedSource<'f> {
     place: Place,
     source: &'f EndpointFacts,
@@ -343,7 +343,7 @@ fn lost_labels(
         let read_as = format!("{}.{}", contract.name, field.name);
         let places = [
             from.place(labeled.file),
-            field_place(&reader.contract, &field.name),
+            field_span(&reader.contract, &field.name),
         ];
         let mut problem = label_lost(
             reader.place.clone(),

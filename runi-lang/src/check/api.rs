@@ -276,7 +276,7 @@ pub struct EndpointFacts {
 /// A file with rows for a golden. They must be made up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GoldenInput {
-    /// Its place is that of the golden.
+    /// Its span is that of the golden.
     pub(super) file: EndpointFacts,
     pub(super) sink: String,
     /// The file of the golden.

@@ -124,7 +124,7 @@ impl RowChoices {
 
     /// Adds the rules of a contract that set rows aside. `place` is where the contract is used, and `cols` are the columns there.
     ///
-    /// Whether a source's cell keeps the rules on its field's own line is public, but not whether a computed cell does.
+    /// Whether a source's cell satisfies the rules on its field's own line is public, but not whether a computed cell does.
     pub(crate) fn add_contract(
         &mut self,
         ctx: &CheckContext<'_>,
@@ -272,7 +272,7 @@ fn is_unique(contract: &Contract, field: &Field) -> bool {
     unique_rules(contract, field).any(|(_, on_fail)| on_fail != OnFail::Warn)
 }
 
-/// Whether each cell that keeps the rules of the field `old` also keeps those of `new`, without `@required`. Both come with their contracts.
+/// Whether each cell that satisfies the rules of the field `old` also keeps those of `new`, without `@required`. Both come with their contracts.
 pub(super) fn follows_from(
     (of_new, new): (&Contract, &Field),
     (of_old, old): (&Contract, &Field),

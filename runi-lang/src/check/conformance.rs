@@ -12,7 +12,7 @@ use runi_model::diagnostics::sinks::{sink_missing_column, sink_nullable, sink_ty
 use runi_model::lookup::position;
 use runi_model::types::DataType;
 
-pub(crate) fn field_place(entry: &ContractEntry, field: &str) -> Place {
+pub(crate) fn field_span(entry: &ContractEntry, field: &str) -> Place {
     Place::item(
         &*entry.path,
         format!("{}/field/{field}", entry.binding.contract.name),
@@ -28,7 +28,7 @@ fn check_schema(
 ) {
     let contract = &entry.binding.contract;
     for field in &contract.fields {
-        let declared = || field_place(entry, &field.name);
+        let declared = || field_span(entry, &field.name);
         match find(cols, &field.name) {
             None => ctx.emit(sink_missing_column(
                 place.clone(),
@@ -79,7 +79,7 @@ pub(crate) fn check_sink_columns(
                 place.clone(),
                 &contract.name,
                 &field.name,
-                field_place(entry, &field.name),
+                field_span(entry, &field.name),
             ));
         }
     }

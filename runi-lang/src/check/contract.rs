@@ -51,7 +51,7 @@ struct ContractChecker<'c, 'a> {
 }
 
 impl ContractChecker<'_, '_> {
-    /// The place of an item, by its key below the contract's name.
+    /// The span of an item, by its key below the contract's name.
     fn place(&self, key: &str) -> Place {
         let key = format!("{}/{key}", self.contract.name);
         match self.file.spans.get(&key) {
@@ -75,7 +75,7 @@ impl ContractChecker<'_, '_> {
         ));
     }
 
-    /// The place of a whole tag, for a name inside it. It has no text range, because a fix for the name would replace the whole tag.
+    /// The span of a whole tag, for a name inside it. It has no text range, because a fix for the name would replace the whole tag.
     fn whole_tag(&self, tag: &str) -> Place {
         Place::item(self.ctx.path, format!("{}/{tag}", self.contract.name))
     }
@@ -129,7 +129,7 @@ impl ContractChecker<'_, '_> {
         }
     }
 
-    /// Refuses JSON in a tag that compares values: the same value has many texts, such as `1` and `1.0`.
+    /// Rejects JSON in a tag that compares values: the same value has many texts, such as `1` and `1.0`.
     fn compared(&self, place: &str, tag: &str, column: &str) {
         if let Some(field) = self
             .contract
@@ -417,7 +417,7 @@ impl ContractChecker<'_, '_> {
         }
     }
 
-    /// Reports unknown rules in `@accept`, which would otherwise be noticed only when a breaking change is refused.
+    /// Reports unknown rules in `@accept`, which would otherwise be noticed only when a breaking change is rejected.
     fn accepted(&self) {
         for (i, accept) in self
             .contract

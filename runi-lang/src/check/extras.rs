@@ -246,14 +246,14 @@ fn golden(
     }
     let mode = golden_mode::mode(checker, golden, sinks, &sink);
     let before = golden_mode::before(checker, golden, sinks, &sink, &in_tests);
-    let before_place = golden
+    let before_span = golden
         .args
         .named("before")
         .map(|value| ctx.place(value.range));
     reads.extend(
         before
             .as_ref()
-            .zip(before_place)
+            .zip(before_span)
             .map(|(path, place)| (position, normalize_path(path), place.at)),
     );
     checker.facts.golden_reads.extend(reads);
@@ -439,10 +439,10 @@ fn check_prose(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
         let (conditions, names): (Vec<_>, Vec<_>) = line
             .names
             .iter()
-            .partition(|span| is_then && is_condition(checker, span.value.trim()));
+            .partition(|code| is_then && is_condition(checker, code.value.trim()));
         conditions
             .iter()
-            .for_each(|span| ctx.emit(not_a_check(ctx.place(span.range))));
+            .for_each(|code| ctx.emit(not_a_check(ctx.place(code.range))));
         if is_then
             && !line.checked
             && conditions.is_empty()
@@ -452,13 +452,13 @@ fn check_prose(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
         }
         names
             .iter()
-            .for_each(|span| check_name(checker, sinks, span));
+            .for_each(|code| check_name(checker, sinks, code));
     }
 }
 
 /// Checks a code span that is not a condition.
-fn check_name(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, span: &Spanned<String>) {
-    let (ctx, name) = (checker.ctx, span.value.trim());
+fn check_name(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, code: &Spanned<String>) {
+    let (ctx, name) = (checker.ctx, code.value.trim());
     let is_name = !name.is_empty()
         && name
             .chars()
@@ -484,7 +484,7 @@ fn check_name(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, span: &Sp
         known.extend(ctx.lookup.contract_names());
         known.sort();
         known.dedup();
-        ctx.emit(unknown_view(ctx.place(span.range), name, &known, false));
+        ctx.emit(unknown_view(ctx.place(code.range), name, &known, false));
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a scenario needs to follow a table of PostgreSQL.
+//! What a scenario needs to follow a PostgreSQL table.
 //!
 //! An update arrives as two rows: the old one with `_deleted`, and then the new one. Both take the same steps, so the first removes exactly what
 //! it has once added. This holds only if each row is processed on its own, and if their order is kept.
@@ -131,14 +131,14 @@ fn step_problem(checker: &ScenarioChecker<'_, '_>) -> Option<(TextRange, String,
     if let Some(second) = scenario.sources.get(1) {
         return problem(
             second.range,
-            "a scenario that follows a table cannot have a second source",
+            "a CDC stream cannot have a second source",
             APART,
         );
     }
     if let Some(window) = &scenario.window {
         return problem(
             window.range,
-            "a window cannot take back the rows that are changed or deleted",
+            "a window cannot retract the rows that are changed or deleted",
             APART,
         );
     }
@@ -229,7 +229,7 @@ fn sink_problem(
         || sink.args.text("delete").map(str::trim) != Some(DELETED_FIELD)
     {
         (
-            "this sink would not follow the table".to_owned(),
+            "this sink would not mirror the table".to_owned(),
             format!("write to a table, with `mode=merge, delete=\"{DELETED_FIELD}\"`"),
         )
     } else if let Some(key) =

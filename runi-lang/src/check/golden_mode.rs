@@ -55,7 +55,7 @@ pub(super) fn mode(
         .map(|sink| sink.columns.as_slice())
         .unwrap_or_default();
     let known: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
-    let place_of = |name: &str| {
+    let span_of = |name: &str| {
         ctx.place(
             golden
                 .args
@@ -89,7 +89,7 @@ pub(super) fn mode(
     };
     if !mode.columns.is_empty() && !mode.ignored.is_empty() {
         ctx.emit(bad_argument(
-            place_of("ignore"),
+            span_of("ignore"),
             "a golden has both `columns=` and `ignore=`",
             "remove `ignore=`",
         ));
@@ -98,7 +98,7 @@ pub(super) fn mode(
         && !known.iter().any(|name| mode.compares(name))
     {
         ctx.emit(bad_argument(
-            place_of("ignore"),
+            span_of("ignore"),
             "the golden ignores all columns",
             "to test only the counts, write `sink=metrics`",
         ));
@@ -109,7 +109,7 @@ pub(super) fn mode(
             "add it to `columns=`"
         };
         ctx.emit(bad_argument(
-            place_of("key"),
+            span_of("key"),
             format!("`{name}` is in the key, but it is not compared"),
             help,
         ));
@@ -118,14 +118,14 @@ pub(super) fn mode(
         None | Some("any") => {}
         Some("strict") if setting(checker, golden, "before").is_some() => {
             ctx.emit(bad_argument(
-                place_of("order"),
+                span_of("order"),
                 "the rows of a table have no order",
                 "remove `order=strict`",
             ));
         }
         Some("strict") => mode.ordered = true,
         Some(other) => ctx.emit(bad_argument(
-            place_of("order"),
+            span_of("order"),
             format!("unknown order `{other}`"),
             "write `order=strict` or `order=any`",
         )),
@@ -153,14 +153,14 @@ fn add_tolerances(
     place: &Place,
 ) {
     let (sink, columns) = sink;
-    let refuse =
+    let reject =
         |message: String, help: &str| checker.ctx.emit(bad_argument(place.clone(), message, help));
     let mut seen = BTreeSet::new();
     for item in text.split(',') {
         let (name, tolerance) = match Tolerance::with_column(item) {
             Ok(found) => found,
             Err(message) => {
-                return refuse(
+                return reject(
                     message,
                     "write a number, a share or a duration: `tolerance=\"0.001, price: 1%, seen_at: 2s\"`",
                 );
@@ -168,7 +168,7 @@ fn add_tolerances(
         };
         let is_time = matches!(tolerance, Tolerance::Time(_));
         if !seen.insert((name, is_time)) {
-            return refuse(
+            return reject(
                 format!(
                     "`{}` is a second tolerance for the same columns",
                     item.trim()
@@ -201,7 +201,7 @@ fn add_tolerances(
         if fitting.is_empty() {
             let help = "a duration is for times and timestamps, and a number is for floats, or for a decimal that it names: `price: 0.01`; \
                         the column has to be compared, and must not be in `key=`";
-            return refuse(
+            return reject(
                 format!(
                     "the tolerance `{}` applies to no column of `{sink}`",
                     item.trim()

@@ -27,8 +27,8 @@ pub trait LinkResolver {
     /// The linked files below a directory, each with its path there and its target. Linked directories are not entered, because
     /// sources do not enter them either.
     fn links_below(&self, dir: &str) -> Vec<(String, String)>;
-    /// The places where environments have outputs beside those of others.
-    fn places(&self) -> &[String] {
+    /// The locations where environments have outputs beside those of others.
+    fn locations(&self) -> &[String] {
         &[]
     }
 }
@@ -118,7 +118,7 @@ impl<'f> LabeledSinks<'f> {
         let mut by_pattern = Vec::new();
         for sink in endpoints(scenarios, |scenario| &scenario.sinks, is_wanted) {
             let copies = links
-                .places()
+                .locations()
                 .iter()
                 .map(|place| path_in_place(place, sink.facts.files()));
             for path in copies

@@ -2,7 +2,7 @@
 
 use super::ContractEntry;
 use super::column::TracedColumn;
-use super::conformance::field_place;
+use super::conformance::field_span;
 use super::ctx::CheckContext;
 use super::labels::{
     FieldPresence, PrivacyLabel, PrivacyLabels, SensitiveInfluence, UnprotectedField, accepts,
@@ -105,7 +105,7 @@ pub(crate) fn check_leaks(
         }
         let (problem, exposed) = mask_problem(col, mask);
         let labels = if mask.is_some() { col.presence() } else { &all };
-        let refused = exposed
+        let rejected = exposed
             .map(|(influencer, label)| (influencer, label, String::new()))
             .or_else(|| {
                 let mut influencers = labels.iter();
@@ -116,7 +116,7 @@ pub(crate) fn check_leaks(
                 })
             });
         // The rows may depend on a field whose values the readers see anyway.
-        if refused.is_none() && mask.is_none() && col.shows_every_value() {
+        if rejected.is_none() && mask.is_none() && col.shows_every_value() {
             shown.unmasked.merge(&all);
             all.iter().for_each(|held| {
                 _ = shown
@@ -134,7 +134,7 @@ pub(crate) fn check_leaks(
                 all.clone()
             },
         ));
-        let Some((influencer, label, why)) = refused else {
+        let Some((influencer, label, why)) = rejected else {
             continue;
         };
         let found = leak(col, (influencer, label), why, problem, entry, place, target);
@@ -214,7 +214,7 @@ fn leak(
             contract: entry.map(|entry| {
                 (
                     entry.binding.contract.name.as_str(),
-                    field_place(entry, column),
+                    field_span(entry, column),
                 )
             }),
             mask,

@@ -434,7 +434,7 @@ pub fn normalize_path(path: &str) -> String {
     }
 }
 
-/// Reports a path that must not be written: one outside of the workspace, unless the environment sets it, and the workspace's own files and
+/// Reports a path that must not be written: one outside the workspace, unless the environment sets it, and the workspace's own files and
 /// hidden files. Returns whether it may be written.
 pub(crate) fn check_writable(
     ctx: &CheckContext<'_>,

@@ -16,7 +16,7 @@
 //! stream            whether the steps of a stream give the rows of a batch
 //! stream_sinks      what else a stream cannot have: sinks, keys and tags
 //! stream_updates    whether the sinks can replace the rows of a window, for `late=update`
-//! followers         what a stream needs to follow a table of PostgreSQL
+//! followers         what a stream needs to follow a PostgreSQL table
 //! rows, query       row-level steps, `select` steps
 //! executors         `@resources(executors=…)`
 //! resolve           which definition a step refers to, and its arguments

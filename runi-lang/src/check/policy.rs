@@ -2,7 +2,7 @@
 
 use super::ContractEntry;
 use super::column::TracedColumn;
-use super::conformance::field_place;
+use super::conformance::field_span;
 use super::scenario::ScenarioChecker;
 use runi_model::contract::Mask;
 use runi_model::diagnostic::Place;
@@ -32,7 +32,7 @@ pub(crate) fn check_policy(
                 (Some(_), None | Some(Mask::Null | Mask::Redact)) => {}
                 (Some(required), Some(mask)) => {
                     if required != mask.name() {
-                        let declared = field_place(entry, name);
+                        let declared = field_span(entry, name);
                         checker.ctx.emit(weaker_than_policy(
                             place.clone(),
                             name,

@@ -396,7 +396,7 @@ fn check_argument_names(ctx: &CheckContext<'_>, entry: &StepEntry, step: &StepUs
     }
 }
 
-/// The text of an argument, or of the parameter's default, and its place.
+/// The text of an argument, or of the parameter's default, and its span.
 fn argument(
     ctx: &CheckContext<'_>,
     entry: &StepEntry,

@@ -91,13 +91,13 @@ pub(super) fn chosen_rows(
     let mut seen = BTreeSet::new();
     let mut found: BTreeMap<(usize, &str, &str), ExposedFields<'_>> = BTreeMap::new();
     while let Some(chosen) = open.pop() {
-        let is_refused = |facts: &ScenarioFacts, rows: &SinkRows, columns: &BTreeSet<&str>| {
+        let is_rejected = |facts: &ScenarioFacts, rows: &SinkRows, columns: &BTreeSet<&str>| {
             (denies_inference || facts.denies_inference) && !rows.may_show(chosen.labels, columns)
         };
         let writer = scenarios.get(chosen.sink.scenario);
         // Its own scenario has the error.
         let is_error = writer
-            .is_some_and(|(_, facts)| is_refused(facts, &chosen.sink.facts.rows, &chosen.columns));
+            .is_some_and(|(_, facts)| is_rejected(facts, &chosen.sink.facts.rows, &chosen.columns));
         if is_error || !seen.insert((chosen.sink.id, chosen.field, chosen.columns.clone())) {
             continue;
         }

@@ -4,7 +4,7 @@ use super::ContractEntry;
 use super::api::RequirementKind;
 use super::column::{TracedColumn, find, schema};
 use super::computed::MaskedSinkColumn;
-use super::conformance::field_place;
+use super::conformance::field_span;
 use super::generalise::{check_rounding, why_unchanged};
 use super::labels::PrivacyLabels;
 use super::location::ResolvedEndpoint;
@@ -150,7 +150,7 @@ pub(super) fn check_masks(
             continue;
         };
         if *mask == Mask::Null && is_never_null(contract, &field.name) {
-            let declared = field_place(entry, &field.name);
+            let declared = field_span(entry, &field.name);
             checker.ctx.emit(null_mask_required(
                 place.clone(),
                 &contract.name,
@@ -164,7 +164,7 @@ pub(super) fn check_masks(
                 narrower_types(checker, col).find_map(|ty| Some((ty, why_unchanged(to, ty)?)))
         {
             let problem = bad_mask(place.clone(), mask.name(), &field.name, ty, &why);
-            let declared = field_place(entry, &field.name);
+            let declared = field_span(entry, &field.name);
             checker.ctx.emit(problem.with_secondary(
                 declared,
                 "the type of the field is wider than that of the column",

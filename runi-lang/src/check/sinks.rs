@@ -502,9 +502,9 @@ fn add_finite_rule(
         )
     {
         let rule = if lacks_floats {
-            "the rule of the database that floats are finite"
+            "the database's requirement that floats are finite"
         } else {
-            "the rule of JSON that floats are finite"
+            "JSON's requirement that floats are finite"
         };
         // Rows with NaN or infinity are quarantined.
         let mask = |col: &TracedColumn| {

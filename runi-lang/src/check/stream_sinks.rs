@@ -58,7 +58,7 @@ struct StreamSinkChecker<'r, 'w, 'a> {
 }
 
 impl StreamSinkChecker<'_, '_, '_> {
-    fn refuse(&self, range: TextRange, message: &str, help: &str) {
+    fn reject(&self, range: TextRange, message: &str, help: &str) {
         self.checker
             .ctx
             .emit(not_in_stream(self.checker.ctx.place(range), message, help));
@@ -67,7 +67,7 @@ impl StreamSinkChecker<'_, '_, '_> {
     fn tags(&self) {
         let scenario = self.checker.scenario;
         if let Some(interval) = &scenario.interval {
-            self.refuse(
+            self.reject(
                 interval.range,
                 "a stream has no intervals",
                 "remove `@interval`, and group the rows with `@window`",
@@ -80,7 +80,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             .chain(scenario.asserts.iter().map(|assert| assert.sql.range))
         {
             let help = "remove it; `@alert(on=invalid)` and the metrics show quarantined rows";
-            self.refuse(
+            self.reject(
                 range,
                 "this counts the rows of a whole input, which a stream never has",
                 help,
@@ -126,7 +126,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                     "the watermark would show values of `{}`, which is sensitive",
                     col.column.name
                 );
-                self.refuse(
+                self.reject(
                     source.range,
                     &message,
                     "use an event time that is not sensitive",
@@ -138,7 +138,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                 .and_then(|location| location.shape.file_modified.as_ref());
             if time.is_some_and(|time| Some(&time.column) == modified) {
                 let message = "the time of a file can change while its rows wait, so it cannot be the event time";
-                self.refuse(source.range, message, "use a time from the records");
+                self.reject(source.range, message, "use a time from the records");
             }
             // Records with the same time leave a source together, also if their windows slide.
             let by = if let Some(WindowKind::Session { by, .. }) = streaming.kind() {
@@ -181,9 +181,9 @@ impl StreamSinkChecker<'_, '_, '_> {
             .as_ref()
             .is_some_and(|location| location.format.is_table());
         if endpoint.is_stream && is_table && !follows_table(self.checker) {
-            self.refuse(
+            self.reject(
                 source.range,
-                "only a table of PostgreSQL can be a stream",
+                "only a PostgreSQL table can be a stream",
                 "write `since=` instead of `stream=true`",
             );
         } else if endpoint.previous
@@ -191,7 +191,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             || endpoint.since.is_some() && !endpoint.is_stream
         {
             let help = "remove `since=` or `type=previous`; for new files, write `stream=true`";
-            self.refuse(
+            self.reject(
                 source.range,
                 "a source of a stream is a stream itself, or each batch reads all of it",
                 help,
@@ -270,7 +270,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                     "`{}` refers to the rows of `{}`, which is a stream",
                     contract.name, source.name
                 );
-                self.refuse(
+                self.reject(
                     range,
                     &message,
                     "remove the `@references`, and join the rows within a time",
@@ -281,7 +281,7 @@ impl StreamSinkChecker<'_, '_, '_> {
 
     fn sink(&self, sink: &SinkTag, checked: &CheckedSink, node: &SinkNode, input: Option<usize>) {
         let ctx = self.checker.ctx;
-        let refuse = |message: &str, help: &str| {
+        let reject = |message: &str, help: &str| {
             ctx.emit(sink_of_stream(ctx.place(sink.range), message, help))
         };
         let (mode, is_log) = (checked.endpoint.mode, checked.endpoint.is_stream);
@@ -309,30 +309,30 @@ impl StreamSinkChecker<'_, '_, '_> {
             } else {
                 "write `mode=append`; the path is then a directory, which gets a file for each batch"
             };
-            return refuse("this sink would replace its rows with each batch", help);
+            return reject("this sink would replace its rows with each batch", help);
         }
         if !is_log && !node.location.format.is_table() && !node.adds_files() {
             let help = "write `type=delta`, or a local directory with `mode=append` and without `partition=`";
-            return refuse("these files cannot remember what a stream has read", help);
+            return reject("these files cannot remember what a stream has read", help);
         }
         let Some(flow) = flow else { return };
         match flow {
             Flow::Stream(_) => {}
             Flow::Table => {
-                return refuse(
+                return reject(
                     "these rows do not come from the stream, so each batch would write them again",
                     "write them in a scenario of their own",
                 );
             }
             Flow::Partner => {
-                return refuse(
+                return reject(
                     "a second stream can only be joined with the rows of the window",
                     "write it in a scenario of its own",
                 );
             }
         }
         if mode == SinkMode::Replace && !self.is_bounded(flow, node.mode.key()) {
-            refuse(
+            reject(
                 "a batch would replace the rows of earlier ones",
                 &self.add_window("`by=`"),
             );
@@ -363,7 +363,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                 "name the column that decides in `{}`: `@key({columns}, duplicates=keep_last, order=COLUMN)`",
                 contract.name
             );
-            refuse(
+            reject(
                 "which row of a key is the last would depend on how the windows fall into batches",
                 &help,
             );

@@ -40,7 +40,7 @@ pub(super) fn check(
                 Err(Unbounded { why, help }) => {
                     checker
                         .ctx
-                        .emit(sink_of_stream(checker.ctx.place(sink.range), why, help))
+                        .emit(sink_of_stream(checker.ctx.target(sink.range), why, help))
                 }
             }
         }
@@ -81,14 +81,14 @@ fn edge(
         } else {
             ""
         };
-        let place = if is_table {
+        let target = if is_table {
             ""
         } else {
             "`type=delta` or a table of a database, with "
         };
         return Err(Unbounded {
             why: "with `late=update`, a sink has to replace all rows of a window, and this one cannot".to_owned(),
-            help: format!("{missing}write {place}`mode=replace, by={name}`"),
+            help: format!("{missing}write {target}`mode=replace, by={name}`"),
         });
     };
     match find(cols, &column.name).filter(|col| col.column.ty != column.ty || column.mask.is_some())

@@ -138,7 +138,7 @@ pub(crate) fn check_sink(
             )) =>
         {
             let message = format!(
-                "`{key}` is `{}`, but a key must be a text, an integer or binary",
+                "`{key}` is `{}`, but a key must be a string, an integer or binary",
                 column.ty
             );
             report(message, "add the key as a column of type `string`");
@@ -167,7 +167,7 @@ fn unsupported(format: MessageFormat, name: &str, ty: &DataType) -> Option<Strin
             Some("a decimal must not have a negative scale".to_owned())
         }
         DataType::Map(key, _) if !matches!(**key, DataType::String | DataType::Enum(_)) => {
-            Some("the keys of a map must be texts".to_owned())
+            Some("map keys must be strings".to_owned())
         }
         DataType::List(item) | DataType::Map(_, item)
             if format == MessageFormat::Protobuf && is_collection(item) =>

@@ -215,18 +215,22 @@ fn check_durations(ctx: &CheckContext<'_>, window: &WindowTag) {
     let report = |message: &str, help: &str| {
         ctx.emit(types::bad_window(ctx.place(window.range), message, help))
     };
-    let spans = [window.length, window.every, window.session];
-    if spans.iter().all(Option::is_none) {
+    let durations = [window.length, window.every, window.session];
+    if durations.iter().all(Option::is_none) {
         report(
             "the window has no length",
             "write `@window(5m, on=…)` or `@window(session=15m, on=…)`",
         );
-    } else if spans.iter().flatten().any(|span| span.ms == 0) {
+    } else if durations.iter().flatten().any(|duration| duration.ms == 0) {
         report(
             "the durations of a window must be greater than zero",
             "use a duration such as `5m`",
         );
-    } else if spans.iter().flatten().any(|span| *span > MAX_LENGTH) {
+    } else if durations
+        .iter()
+        .flatten()
+        .any(|duration| *duration > MAX_LENGTH)
+    {
         report(
             "a window cannot be longer than 100 years",
             &format!("use a duration of at most `{MAX_LENGTH}`"),
@@ -257,7 +261,7 @@ fn column_type(window: &WindowTag, event: Option<&TracedColumn>) -> DataType {
     let whole_seconds = [window.length, window.every, window.session]
         .iter()
         .flatten()
-        .all(|span| span.ms.is_multiple_of(1_000));
+        .all(|duration| duration.ms.is_multiple_of(1_000));
     match event.map(|event| &event.column.ty) {
         Some(DataType::Timestamp {
             unit: TimeUnit::Second,

@@ -26,7 +26,7 @@ pub(crate) fn write_mode(
     rows: &mut RowChoices,
 ) -> WriteMode {
     let ctx = checker.ctx;
-    let place_of = |argument: &str| {
+    let span_of = |argument: &str| {
         sink.args
             .named(argument)
             .map_or_else(|| ctx.place(sink.range), |value| ctx.place(value.range))
@@ -56,12 +56,12 @@ pub(crate) fn write_mode(
         let message =
             format!("`metadata=true` adds the column `{name}`, which the sink has already");
         ctx.emit(connector_argument(
-            place_of("metadata"),
+            span_of("metadata"),
             message,
             "remove the field from the contract of the sink, or `metadata=true`",
         ));
     }
-    let mode = place_of("mode");
+    let mode = span_of("mode");
     let contract = entry.map(|entry| &entry.binding.contract);
     match endpoint.mode {
         SinkMode::Append => WriteMode::Append,
@@ -87,7 +87,7 @@ pub(crate) fn write_mode(
             // The rows of the table that have these values are removed.
             by.iter()
                 .filter_map(|name| find(cols, name))
-                .for_each(|col| rows.add(place_of("by"), "`by=`", col.value.clone()));
+                .for_each(|col| rows.add(span_of("by"), "`by=`", col.value.clone()));
             WriteMode::Replace {
                 by,
                 delete: None,
@@ -286,7 +286,7 @@ pub(crate) fn partition(
             ))
         {
             let message = format!(
-                "`{}` is `{}`, but partitions need a text, an integer, a boolean or a date",
+                "`{}` is `{}`, but partitions need a string, an integer, a boolean or a date",
                 column.name, column.ty
             );
             checker.ctx.emit(connector_argument(
@@ -358,14 +358,14 @@ fn key(
     contract: Option<&Contract>,
     place: &Place,
 ) -> Option<Vec<String>> {
-    let refuse = |message: String, help: String| {
+    let reject = |message: String, help: String| {
         checker
             .ctx
             .emit(connector_argument(place.clone(), message, help));
         None
     };
     let Some(contract) = contract else {
-        return refuse(
+        return reject(
             format!("`mode={mode}` needs a contract with a key"),
             "add `contract=…`, and `@key(…)` to that contract".to_owned(),
         );
@@ -373,7 +373,7 @@ fn key(
     let name = &contract.name;
     let Some(key) = contract.keys.iter().find(|key| key.primary) else {
         let message = format!("`mode={mode}` needs a key, but `{name}` has none");
-        return refuse(
+        return reject(
             message,
             format!("add `@key(…)` to `{name}`, with the fields that identify a row"),
         );
@@ -382,7 +382,7 @@ fn key(
         let message = format!(
             "two rows with the same key would both be written, because `{name}` only warns about them"
         );
-        return refuse(
+        return reject(
             message,
             format!(
                 "write `@key({}, on_fail=quarantine)`",
@@ -401,7 +401,7 @@ fn key(
             "`@mask({})` hides which rows have the same `{column}`, but `mode={mode}` has to find them",
             mask.name()
         );
-        return refuse(message, "use `@mask(hash)`, or another key".to_owned());
+        return reject(message, "use `@mask(hash)`, or another key".to_owned());
     }
     Some(key.columns.clone())
 }

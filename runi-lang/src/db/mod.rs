@@ -133,7 +133,7 @@ pub fn summary(db: &dyn Db, file: FileInput) -> Arc<FileSummary> {
 /// The result of checking one file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FileCheck {
-    /// Places in other files are given as names of items.
+    /// Locations in other files are given as names of items.
     pub checked: CheckedFeature,
     /// Everything in other files that the result depends on, sorted.
     pub dependencies: Vec<LookupDependency>,

@@ -72,7 +72,7 @@ impl FileTree for EditorBuffers {
             match entries.binary_search_by(|other| other.path.cmp(&entry.path)) {
                 Ok(at) => entries[at] = entry,
                 Err(at) if self.disk().stat(path).is_none() => entries.insert(at, entry),
-                // The file is ignored or refused, and opening it does not change this.
+                // The file is ignored or rejected, and opening it does not change this.
                 Err(_) => {}
             }
         }

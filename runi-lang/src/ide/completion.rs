@@ -1,4 +1,4 @@
-//! Proposes what can be written at a place. The text around it is unfinished, so the token before the word decides.
+//! Proposes what can be written at a location. The text around it is unfinished, so the token before the word decides.
 
 use super::document::{EditorDocument, arguments, child_text, tag_name, tokens, words};
 use super::scope::{SqlScope, VisibleTable, table_of, written};
@@ -158,7 +158,7 @@ impl<'d> Completer<'d> {
     }
 
     fn tags(&mut self, line: &str) {
-        let places: &[TagPosition] = match self.item().map(|item| item.kind()) {
+        let positions: &[TagPosition] = match self.item().map(|item| item.kind()) {
             Some(SyntaxKind::Contract) if line.is_empty() || line.starts_with('@') => {
                 &[TagPosition::Contract]
             }
@@ -175,7 +175,7 @@ impl<'d> Completer<'d> {
             }
             _ => &[TagPosition::Above],
         };
-        places
+        positions
             .iter()
             .flat_map(|place| tags_at(*place))
             .for_each(|name| self.tag(name));

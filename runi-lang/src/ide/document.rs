@@ -55,7 +55,7 @@ impl EditorDocument<'_> {
             .unwrap_or_default()
     }
 
-    /// The range of `name` inside of `range`, which may also have quotes or a version.
+    /// The range of `name` inside `range`, which may also have quotes or a version.
     pub(super) fn range_of(&self, name: &str, range: TextRange) -> Option<TextRange> {
         let (before, _) = self.slice(range).split_once(name)?;
         Some(TextRange::at(
@@ -123,7 +123,7 @@ pub(super) fn arguments(tag: &SyntaxNode) -> Vec<(String, String, TextRange)> {
         .collect()
 }
 
-/// A token of SQL.
+/// An SQL token.
 pub(super) struct SqlWord {
     /// Without double quotes.
     pub(super) text: String,
@@ -145,7 +145,7 @@ impl SqlWord {
     }
 }
 
-/// The tokens of SQL that begins at `start`, without comments. It is read again, because the tree has a code span as a single token.
+/// The SQL tokens that begins at `start`, without comments. It is read again, because the tree has a code span as a single token.
 pub(super) fn words(sql: &str, start: TextSize) -> Vec<SqlWord> {
     const BEFORE: &str = "@do ";
     let tree = syntax::parse(&format!("{BEFORE}{sql}"), FileKind::Feature).syntax();

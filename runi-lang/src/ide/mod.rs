@@ -45,7 +45,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The functions of SQL by name, each with an example of a call if it has one.
+/// The SQL functions by name, each with an example of a call if it has one.
 pub type Functions = BTreeMap<String, Option<String>>;
 
 /// How workspaces are checked.
@@ -187,7 +187,7 @@ impl FullCheck {
     }
 }
 
-/// The problems that follow from one file. Outside of the workspace, only its syntax is checked.
+/// The problems that follow from one file. Outside the workspace, only its syntax is checked.
 fn own_problems(workspace: &Workspace, path: &str, text: &str) -> Vec<Diagnostic> {
     if let (_, Some(problem)) = syntax::decode(text.as_bytes()) {
         return vec![problem.into_diagnostic(path)];
@@ -444,7 +444,7 @@ pub fn difference<'a>(before: &str, after: &'a str) -> (TextRange, &'a str) {
     )
 }
 
-/// Moves a place with the text around it. Returns false if its own text was changed.
+/// Moves a location with the text around it. Returns false if its own text was changed.
 fn shift(place: &mut Place, replaced: TextRange, inserted: &str) -> bool {
     match &mut place.at {
         At::Range(range) if range.end() <= replaced.start() => true,

@@ -44,7 +44,7 @@ pub(super) struct SymbolOccurrence {
     pub(super) range: TextRange,
     pub(super) symbol: Symbol,
     pub(super) role: OccurrenceRole,
-    /// What is known about a column at this place.
+    /// What is known about a column at this location.
     pub(super) column: Option<ColumnFacts>,
 }
 

@@ -1,4 +1,4 @@
-//! The items of a file and of the workspace, and the places with a preview or a test.
+//! The items of a file and of the workspace, and the locations with a preview or a test.
 
 use super::WorkspaceAnalysis;
 use super::document::child_text;
@@ -35,7 +35,7 @@ pub struct OutlineItem {
     pub detail: String,
     pub kind: OutlineKind,
     pub range: TextRange,
-    /// Inside of `range`.
+    /// Inside `range`.
     pub name_range: TextRange,
     pub children: Vec<OutlineItem>,
 }
@@ -48,7 +48,7 @@ impl OutlineItem {
         range: TextRange,
         name_range: TextRange,
     ) -> Self {
-        // Editors refuse a symbol without a name.
+        // Editors reject a symbol without a name.
         let name = if name.trim().is_empty() { "?" } else { name };
         Self {
             name: name.to_owned(),
@@ -76,7 +76,7 @@ impl OutlineItem {
     }
 }
 
-/// Something that can be run at a place.
+/// Something that can be run at a location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunLens {
     pub range: TextRange,

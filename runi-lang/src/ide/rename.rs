@@ -29,7 +29,7 @@ pub enum RenameError {
         "a computed column or a parameter cannot be renamed here; if a contract has it, rename its field there"
     )]
     ComputedColumn,
-    #[error("`{new}` cannot be a name; use letters, digits and `_`, and avoid the keywords of SQL")]
+    #[error("`{new}` cannot be a name; use letters, digits and `_`, and avoid SQL keywords")]
     InvalidName { new: String },
     #[error("another step has the name `{new}`; choose a different one")]
     DuplicateStep { new: String },
@@ -49,7 +49,7 @@ pub enum RenameError {
         message: String,
     },
     #[error(
-        "{view} would get other columns; use `as` in its SQL, or rename the column in its step first"
+        "{view} would get different columns; use `as` in its SQL, or rename the column in its step first"
     )]
     ChangesColumns { view: String },
     #[error("`{scenario}` in {path} {reason}")]

@@ -239,7 +239,7 @@ impl<'a> FieldRename<'a> {
         is_taken.then(|| format!("has the name `{new}` already; choose a different one"))
     }
 
-    /// All places at which a scenario names the column.
+    /// All locations at which a scenario names the column.
     fn uses(
         &self,
         document: &EditorDocument<'_>,

@@ -212,7 +212,7 @@ const TAGS: &[TagHelp] = &[
     described(
         "enum_policy",
         "on_fail",
-        "Says what happens to a text that the `enum` does not list.",
+        "Says what happens to a string that the `enum` does not list.",
     ),
     described(
         "type",

@@ -88,7 +88,7 @@ fn unreadable(cx: &mut LowerContext<'_>, range: TextRange, message: &str) {
     cx.report(codes::unreadable_action(cx.place(range), message, FORMS));
 }
 
-/// Splits at commas outside of brackets.
+/// Splits at commas outside brackets.
 fn split(tokens: &[SyntaxToken]) -> Vec<&[SyntaxToken]> {
     let mut depth = 0_usize;
     tokens

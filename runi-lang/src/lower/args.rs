@@ -317,14 +317,14 @@ impl LowerContext<'_> {
         self.policy(value)
     }
 
-    /// Reports an unknown tag among the tags of these places. Returns the known one that was probably meant.
+    /// Reports an unknown tag among the tags of these positions. Returns the known one that was probably meant.
     pub(super) fn unknown_tag(
         &mut self,
         tag: &TagNode,
-        places: &[TagPosition],
+        positions: &[TagPosition],
     ) -> Option<&'static str> {
-        let known: Vec<&str> = places.iter().flat_map(|place| tags_at(*place)).collect();
-        let near = nearest_tag(&tag.name, places);
+        let known: Vec<&str> = positions.iter().flat_map(|place| tags_at(*place)).collect();
+        let near = nearest_tag(&tag.name, positions);
         self.report(codes::unknown_tag(
             self.place(tag.name_range),
             &tag.name,

@@ -5,7 +5,7 @@ use super::context::{LowerContext, SeenNames, children, doc, tags, tokens};
 use super::field;
 use super::sql::one_line;
 use crate::ast::ItemSpans;
-use crate::syntax::tags::{TagPosition, places_of};
+use crate::syntax::tags::{TagPosition, positions_of};
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use runi_model::contract::{
     Accept, Classification, Compatibility, CompatibilityMode, Contract, Duplicates, Freshness, Key,
@@ -66,9 +66,9 @@ fn contract_tag(
     spans: &mut ItemSpans,
     seen: &mut SeenTags,
 ) {
-    match places_of(&tag.name) {
-        Some(places) if places.contains(&TagPosition::Contract) => {}
-        Some(places) if places.contains(&TagPosition::Field) => {
+    match positions_of(&tag.name) {
+        Some(positions) if positions.contains(&TagPosition::Contract) => {}
+        Some(positions) if positions.contains(&TagPosition::Field) => {
             return cx.misplaced(tag, "put it on the line of the field");
         }
         Some(_) => return cx.misplaced(tag, "move it to a feature file"),

@@ -5,7 +5,7 @@ use super::context::{LowerContext, children, name, tags};
 use super::contract::{classification, deprecated, duplicates};
 use super::types::TypePosition;
 use crate::ast::{ArgValue, ItemSpans, Spanned};
-use crate::syntax::tags::{TagPosition, places_of};
+use crate::syntax::tags::{TagPosition, positions_of};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use runi_model::contract::{Field, Key, Mask, ValueRange};
@@ -33,13 +33,13 @@ pub(super) fn field(
         }
     }
     for tag in tags(node) {
-        match places_of(&tag.name) {
-            Some(places) if places.contains(&TagPosition::Field) => {
+        match positions_of(&tag.name) {
+            Some(positions) if positions.contains(&TagPosition::Field) => {
                 if cx.declare_tag(spans, format!("{key}/@{}", tag.name), &tag) {
                     field_tag(cx, &tag, &mut field);
                 }
             }
-            Some(places) if places.contains(&TagPosition::Contract) => {
+            Some(positions) if positions.contains(&TagPosition::Contract) => {
                 cx.misplaced(
                     &tag,
                     "put it on a line of its own; it belongs to the contract",

@@ -8,7 +8,7 @@ use super::{action, examples, step};
 use crate::ast::{
     DoBlock, Narration, NarrationWord, ScenarioDef, Spanned, StepAction, StepUse, ThenCheck,
 };
-use crate::syntax::tags::{TagPosition, belongs_to_a_step, places_of};
+use crate::syntax::tags::{TagPosition, belongs_to_a_step, positions_of};
 use crate::syntax::{SyntaxKind, SyntaxNode, SyntaxToken};
 use rowan::{TextRange, TextSize};
 use runi_model::diagnostics::syntax as codes;
@@ -91,7 +91,7 @@ fn tag_below(
     scenario: &mut ScenarioDef,
     previous: &mut PreviousItem,
 ) {
-    let Some(places) = places_of(&tag.name) else {
+    let Some(positions) = positions_of(&tag.name) else {
         match cx.unknown_tag(tag, &[TagPosition::Scenario, TagPosition::Step]) {
             // Reading it as the tag that was meant avoids errors that only follow from the typo.
             Some(near) => tag_below(cx, &tag.renamed(near), scenario, previous),
@@ -161,7 +161,7 @@ fn tag_below(
             None => scenario.synthetic = Some(read::synthetic(cx, tag)),
         },
         "golden" => scenario.goldens.extend(read::golden(cx, tag)),
-        _ if places.contains(&TagPosition::Above) => cx.misplaced(
+        _ if positions.contains(&TagPosition::Above) => cx.misplaced(
             tag,
             "put it above the `Scenario:` or `Step:` that it describes",
         ),

@@ -8,7 +8,7 @@ use super::sql::titled_sql;
 use super::types::TypePosition;
 use super::{action, examples};
 use crate::ast::{Spanned, StepBody, StepDef, StepParam};
-use crate::syntax::tags::{TagPosition, places_of};
+use crate::syntax::tags::{TagPosition, positions_of};
 use crate::syntax::text::unquote;
 use crate::syntax::{SyntaxKind, SyntaxNode};
 use rowan::TextRange;
@@ -65,7 +65,7 @@ pub(super) fn definition(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option
         if tag.name_range.start() < keyword {
             tag_above(cx, &tag, &mut above, false);
         } else if !body_tag(cx, &tag, &mut body, &mut on_fail) {
-            if places_of(&tag.name).is_some() {
+            if positions_of(&tag.name).is_some() {
                 cx.misplaced(
                     &tag,
                     "remove it; a `Step:` has only `@when`, `@then`, `@do` and `@on_fail`",

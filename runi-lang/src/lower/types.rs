@@ -65,10 +65,10 @@ impl LowerContext<'_> {
     pub(super) fn type_below(
         &mut self,
         node: &SyntaxNode,
-        place: TypePosition,
+        position: TypePosition,
     ) -> Spanned<DataType> {
         match child(node, SyntaxKind::Type) {
-            Some(ty) => Spanned::new(self.data_type(&ty, place), ty.text_range()),
+            Some(ty) => Spanned::new(self.data_type(&ty, position), ty.text_range()),
             None => Spanned::new(DataType::Unknown, TextRange::empty(node.text_range().end())),
         }
     }
@@ -105,12 +105,12 @@ impl LowerContext<'_> {
     /// Reports an invalid type, unless the parser did, and returns [`DataType::Unknown`].
     fn bad_type(&mut self, range: TextRange, message: impl Into<String>, help: &str) -> DataType {
         if !self.is_damaged(range) {
-            self.report(codes::invalid_type(self.place(range), message, help));
+            self.report(codes::invalid_type(self.position(range), message, help));
         }
         DataType::Unknown
     }
 
-    fn data_type(&mut self, node: &SyntaxNode, place: TypePosition) -> DataType {
+    fn data_type(&mut self, node: &SyntaxNode, position: TypePosition) -> DataType {
         if child(node, SyntaxKind::Error).is_some() {
             return DataType::Unknown;
         }
@@ -144,21 +144,21 @@ impl LowerContext<'_> {
             "json" => DataType::Json,
             "date" => DataType::Date,
             "time" => DataType::Time,
-            "decimal" => self.decimal(args, range, place),
+            "decimal" => self.decimal(args, range, position),
             "timestamp" => self.timestamp(args.unwrap_or_default(), range),
             "enum" => self.enumeration(args.unwrap_or_default(), range),
             "list" => match inner.as_slice() {
-                [item] => DataType::List(Box::new(self.data_type(item, place))),
+                [item] => DataType::List(Box::new(self.data_type(item, position))),
                 _ => self.bad_type(range, "a list needs one item type", "write `list<type>`"),
             },
             "map" => match inner.as_slice() {
-                [key, value] => match self.data_type(key, place) {
+                [key, value] => match self.data_type(key, position) {
                     key if key.has_json() => self.bad_type(
                         range,
                         "the keys of a map cannot be `json`",
                         "write `map<string, json>`",
                     ),
-                    key => DataType::Map(Box::new(key), Box::new(self.data_type(value, place))),
+                    key => DataType::Map(Box::new(key), Box::new(self.data_type(value, position))),
                 },
                 _ => self.bad_type(
                     range,
@@ -166,7 +166,7 @@ impl LowerContext<'_> {
                     "write `map<key type, value type>`",
                 ),
             },
-            "struct" => self.structure(node, range, place),
+            "struct" => self.structure(node, range, position),
             _ => self.unknown_type(node, &name, args.as_ref()),
         }
     }
@@ -195,7 +195,7 @@ impl LowerContext<'_> {
             ),
             _ => (name_range, near.to_owned(), synonym.is_some()),
         });
-        self.report(codes::unknown_type(self.place(name_range), name, fix));
+        self.report(codes::unknown_type(self.position(name_range), name, fix));
         DataType::Unknown
     }
 
@@ -203,11 +203,11 @@ impl LowerContext<'_> {
         &mut self,
         args: Option<TagArgs>,
         range: TextRange,
-        place: TypePosition,
+        position: TypePosition,
     ) -> DataType {
         const WANTED: &str = "write `decimal(precision, scale)`, such as `decimal(18, 2)`";
         let Some(args) = args else {
-            return match place {
+            return match position {
                 TypePosition::Signature => DataType::Decimal {
                     precision: 38,
                     scale: 10,
@@ -322,7 +322,12 @@ impl LowerContext<'_> {
         DataType::Enum(values)
     }
 
-    fn structure(&mut self, node: &SyntaxNode, range: TextRange, place: TypePosition) -> DataType {
+    fn structure(
+        &mut self,
+        node: &SyntaxNode,
+        range: TextRange,
+        position: TypePosition,
+    ) -> DataType {
         const WANTED: &str = "write `struct<name: type, …>`";
         let mut parts: Vec<(String, DataType)> = Vec::new();
         let mut seen = SeenNames::default();
@@ -339,7 +344,7 @@ impl LowerContext<'_> {
                         );
                     };
                     self.declare_in(&mut seen, &name.value, name.range, "the field");
-                    let ty = self.data_type(&part, place);
+                    let ty = self.data_type(&part, position);
                     parts.push((name.value, ty));
                 }
                 _ => {}

@@ -70,7 +70,7 @@ impl Exposure {
     }
 }
 
-/// All sensitive fields that scenarios read from outside of the workspace, and then those that only outputs have.
+/// All sensitive fields that scenarios read from outside the workspace, and then those that only outputs have.
 pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<FieldReport> {
     let written: Vec<String> = pipelines.iter().flat_map(Pipeline::outputs).collect();
     let mut origins: BTreeMap<(String, String), (FieldReport, Vec<FieldFlowStep>)> =

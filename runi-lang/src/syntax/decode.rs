@@ -13,15 +13,15 @@ pub const MAX_BYTES: usize = 8 * 1024 * 1024;
 /// `�`, so that the rest is still checked.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<SyntaxProblem>) {
-    let refuse = |diagnostic| (Cow::Borrowed(""), Some(SyntaxProblem::new(diagnostic)));
+    let reject = |diagnostic| (Cow::Borrowed(""), Some(SyntaxProblem::new(diagnostic)));
     if bytes.len() > MAX_BYTES {
-        return refuse(codes::file_too_large(Place::file(""), bytes.len()));
+        return reject(codes::file_too_large(Place::file(""), bytes.len()));
     }
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return refuse(codes::binary_file(Place::file(""), "it is UTF-16"));
+        return reject(codes::binary_file(Place::file(""), "it is UTF-16"));
     }
     if bytes.contains(&0) {
-        return refuse(codes::binary_file(
+        return reject(codes::binary_file(
             Place::file(""),
             "it contains zero bytes",
         ));

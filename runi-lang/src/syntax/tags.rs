@@ -31,7 +31,7 @@ pub(crate) enum TagPosition {
 
 /// Whether a tag in a scenario is one of a step. A tag that also fits the scenario has to follow the step directly, without a sentence between.
 pub(crate) fn belongs_to_a_step(name: &str, tag: &super::SyntaxNode, is_below_step: bool) -> bool {
-    let fits = |place| places_of(name).is_some_and(|places| places.contains(&place));
+    let fits = |position| positions_of(name).is_some_and(|positions| positions.contains(&position));
     let follows_a_sentence = || {
         tag.prev_sibling()
             .is_some_and(|above| above.kind() == super::SyntaxKind::Narration)
@@ -40,7 +40,7 @@ pub(crate) fn belongs_to_a_step(name: &str, tag: &super::SyntaxNode, is_below_st
         && (!fits(TagPosition::Scenario) || is_below_step && !follows_a_sentence())
 }
 
-/// Each tag with its places and its form.
+/// Each tag with its positions and its form.
 const TAGS: &[(&str, &[TagPosition], TagForm)] = &[
     ("module", &[TagPosition::Above], TagForm::Args),
     ("herd", &[TagPosition::Above], TagForm::Args),
@@ -127,19 +127,22 @@ pub(crate) fn form_of(name: &str) -> Option<TagForm> {
 }
 
 /// `name` has no `@`; `None` for an unknown tag.
-pub(crate) fn places_of(name: &str) -> Option<&'static [TagPosition]> {
+pub(crate) fn positions_of(name: &str) -> Option<&'static [TagPosition]> {
     TAGS.iter()
         .find(|(tag, ..)| *tag == name)
-        .map(|(_, places, _)| *places)
+        .map(|(_, positions, _)| *positions)
 }
 
-pub(crate) fn tags_at(place: TagPosition) -> impl Iterator<Item = &'static str> {
+pub(crate) fn tags_at(position: TagPosition) -> impl Iterator<Item = &'static str> {
     TAGS.iter()
-        .filter(move |(_, places, _)| places.contains(&place))
+        .filter(move |(_, positions, _)| positions.contains(&position))
         .map(|(tag, ..)| *tag)
 }
 
-/// The tag at one of these places that `name` probably misspells.
-pub(crate) fn nearest_tag(name: &str, places: &[TagPosition]) -> Option<&'static str> {
-    nearest_word(name, places.iter().flat_map(|place| tags_at(*place)))
+/// The tag at one of these positions that `name` probably misspells.
+pub(crate) fn nearest_tag(name: &str, positions: &[TagPosition]) -> Option<&'static str> {
+    nearest_word(
+        name,
+        positions.iter().flat_map(|position| tags_at(*position)),
+    )
 }

@@ -189,7 +189,7 @@ pub fn linked_working_copy(git_directory: &Path) -> Option<PathBuf> {
         .map(Path::to_path_buf)
 }
 
-/// The path that a file of git contains.
+/// The path that a git file contains.
 fn path_in(directory: &Path, file: &str) -> Option<PathBuf> {
     let text = String::from_utf8(read_file(directory, file, MAX_GIT_FILE).ok()?).ok()?;
     Some(directory.join(text.trim_start_matches("gitdir:").trim()))

@@ -150,7 +150,7 @@ fn normal(path: &str) -> String {
         .join("/")
 }
 
-/// Whether a path with `/` refers to something outside of the workspace.
+/// Whether a path with `/` refers to something outside the workspace.
 pub(crate) fn leaves_workspace(path: &str) -> bool {
     let drive = path.as_bytes().get(1) == Some(&b':');
     drive || path.starts_with(['/', '\\']) || path.split(['/', '\\']).any(|part| part == "..")
@@ -204,7 +204,7 @@ pub trait FileTree: Send + Sync + std::fmt::Debug {
         false
     }
 
-    /// Files with an extension of Runi outside of the directories where such files are read, sorted. They are probably misplaced. Trees
+    /// Files with a Runi extension outside the directories where such files are read, sorted. They are probably misplaced. Trees
     /// that contain only the files of the workspace return nothing.
     fn misplaced(&self, _scope: &Scope) -> Vec<String> {
         Vec::new()

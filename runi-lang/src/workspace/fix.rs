@@ -16,7 +16,7 @@ pub struct AppliedFixes {
     /// The number of fixes that overlap with an applied one. A second run may apply them.
     pub skipped: usize,
     /// Titles of the fixes that would introduce new errors.
-    pub refused: Vec<String>,
+    pub rejected: Vec<String>,
     /// The number of fixes that may change the meaning and were not requested.
     pub unsafe_left: usize,
 }
@@ -162,9 +162,9 @@ impl Workspace {
                 Self::with_tree(Arc::new(tree), Some(&self.environment_name))?.check(&engine)?;
             Ok(has_no_new_errors(&report.diagnostics, &after.diagnostics))
         })?;
-        let refused = trial.refused.iter().map(|fix| fix.title.clone()).collect();
+        let rejected = trial.rejected.iter().map(|fix| fix.title.clone()).collect();
         Ok(AppliedFixes {
-            refused,
+            rejected,
             unsafe_left,
             ..changes(&trial.taken)
         })
@@ -175,7 +175,7 @@ impl Workspace {
 #[derive(Default)]
 struct FixSearch<'t> {
     taken: Vec<&'t Fix>,
-    refused: Vec<&'t Fix>,
+    rejected: Vec<&'t Fix>,
 }
 
 impl<'t> FixSearch<'t> {
@@ -192,7 +192,7 @@ impl<'t> FixSearch<'t> {
             return Ok(());
         }
         if let [bad] = fixes {
-            self.refused.push(bad);
+            self.rejected.push(bad);
             return Ok(());
         }
         let (first, second) = fixes.split_at(fixes.len() / 2);

@@ -1,4 +1,4 @@
-//! Resolves the symbolic links of a workspace, so that two paths to the same file are recognized. Links outside of it are not read.
+//! Resolves the symbolic links of a workspace, so that two paths to the same file are recognized. Links outside it are not read.
 
 use super::Environment;
 use super::files::FileTree;
@@ -19,16 +19,16 @@ pub(super) struct DiskLinks {
     targets: RefCell<FxHashMap<PathBuf, Option<PathBuf>>>,
     /// Cached links below each directory.
     below: RefCell<FxHashMap<String, Vec<(String, String)>>>,
-    places: Vec<String>,
+    locations: Vec<String>,
 }
 
 impl DiskLinks {
-    /// `environments` may write their outputs to other places.
+    /// `environments` may write their outputs to other locations.
     pub(super) fn new<'e>(
         tree: &dyn FileTree,
         environments: impl IntoIterator<Item = &'e Environment>,
     ) -> Self {
-        let places = environments
+        let locations = environments
             .into_iter()
             .filter_map(|environment| environment.outputs.clone())
             .collect();
@@ -39,7 +39,7 @@ impl DiskLinks {
             root,
             targets: RefCell::default(),
             below: RefCell::default(),
-            places,
+            locations,
         }
     }
 
@@ -139,8 +139,8 @@ fn parts(path: &Path) -> VecDeque<OsString> {
 }
 
 impl LinkResolver for DiskLinks {
-    fn places(&self) -> &[String] {
-        &self.places
+    fn locations(&self) -> &[String] {
+        &self.locations
     }
 
     fn resolve(&self, path: &str) -> String {

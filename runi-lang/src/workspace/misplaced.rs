@@ -12,7 +12,7 @@ const MAX_DEPTH: usize = 6;
 /// The maximum number of names, so that a large data directory does not slow down every check.
 const MAX_ENTRIES: usize = 10_000;
 
-/// Whether a path has an extension of Runi, or a similar one, but does not belong to the workspace.
+/// Whether a path has a Runi extension, or a similar one, but does not belong to the workspace.
 pub(super) fn is_stray(scope: &Scope, path: &str) -> bool {
     let ours = Role::of(path).is_some() || path.ends_with(".feature");
     ours && scope.role(path).is_none()

@@ -1,4 +1,4 @@
-//! The result of a check: its problems, sorted, with resolved places.
+//! The result of a check: its problems, sorted, with resolved spans.
 
 use super::Workspace;
 use crate::ast::ItemSpans;
@@ -16,7 +16,7 @@ pub(super) const SHOWN_PER_FILE: usize = 50;
 
 #[derive(Debug, Clone, Default)]
 pub struct Report {
-    /// The problems, by path and offset. Their places are ranges or whole files.
+    /// The problems, by path and offset. Their spans are ranges or whole files.
     pub diagnostics: Vec<Diagnostic>,
     /// The number of further problems per file that are not shown.
     pub hidden: BTreeMap<String, usize>,
@@ -61,7 +61,7 @@ impl Report {
 }
 
 impl Workspace {
-    /// The problems of single files. Places in other files are still names of items.
+    /// The problems of single files. Spans in other files are still names of items.
     pub fn found(&self) -> impl Iterator<Item = &Diagnostic> {
         self.files
             .values()

@@ -56,7 +56,7 @@ fn is_missing(error: &Diagnostic) -> bool {
     [MISSING_PATH.id, MISSING_SECRET.id].contains(&error.code.as_str())
 }
 
-/// Whether the error can leave the contract or the place of a source or a sink unknown. Then nothing tells that this data is sensitive, so another
+/// Whether the error can leave the contract or the location of a source or a sink unknown. Then nothing tells that this data is sensitive, so another
 /// scenario could read it without its labels (E0504).
 fn can_hide_labels(error: &Diagnostic) -> bool {
     let of_files = [&UNREADABLE_FILE, &DUPLICATE_CONTRACT];

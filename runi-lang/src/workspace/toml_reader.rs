@@ -1,4 +1,4 @@
-//! Reads TOML tables and reports each unknown key, wrong type or missing value at its place.
+//! Reads TOML tables and reports each unknown key, wrong type or missing value at its location.
 
 use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
 use runi_model::diagnostics::workspace as problems;

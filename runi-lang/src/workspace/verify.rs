@@ -290,7 +290,7 @@ impl<'w> ExistenceCache<'w> {
             .and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str());
         let path = below_root.unwrap_or(path);
         if leaves_workspace(path) {
-            // Only a run reads data outside of the workspace, so it finds out whether the file exists.
+            // Only a run reads data outside the workspace, so it finds out whether the file exists.
             return true;
         }
         if self.tree.is_partial() {

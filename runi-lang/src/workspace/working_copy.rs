@@ -1,4 +1,4 @@
-//! The files of a workspace on disk. Nothing outside of it is read, because its author may not be trusted.
+//! The files of a workspace on disk. Nothing outside it is read, because its author may not be trusted.
 
 use super::directory::{DirectoryFile, DirectoryListing, WorkspaceDirectory, join};
 use super::files::{Entry, FileTree, MAX_DEPTH, Scope, Stat, leaves_workspace};
@@ -6,7 +6,7 @@ use super::ignored;
 use crate::syntax::MAX_BYTES;
 use rayon::prelude::*;
 use runi_model::diagnostic::Diagnostic;
-use runi_model::diagnostics::git::refused_entry;
+use runi_model::diagnostics::git::rejected_entry;
 use runi_model::lock;
 use runi_state::{path_without_links, read_file};
 use std::fs::Metadata;
@@ -19,8 +19,8 @@ use std::time::UNIX_EPOCH;
 #[derive(Debug, Clone)]
 pub struct WorkingCopy {
     root: PathBuf,
-    /// The files that the last listing refused.
-    refused: Arc<Mutex<Vec<Diagnostic>>>,
+    /// The files that the last listing rejected.
+    rejected: Arc<Mutex<Vec<Diagnostic>>>,
     /// Files that the last listing found in a directory for files of another role.
     misplaced: Arc<Mutex<Vec<String>>>,
 }
@@ -30,7 +30,7 @@ impl WorkingCopy {
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self {
             root: root.into(),
-            refused: Arc::default(),
+            rejected: Arc::default(),
             misplaced: Arc::default(),
         }
     }
@@ -39,7 +39,7 @@ impl WorkingCopy {
     #[must_use]
     pub fn find(start: &Path) -> Option<PathBuf> {
         let start = std::path::absolute(start).ok()?;
-        // A link or another special file is found too, so that reading it explains why it is refused.
+        // A link or another special file is found too, so that reading it explains why it is rejected.
         let has_manifest = |dir: &&Path| {
             dir.join(super::manifest::FILE)
                 .symlink_metadata()
@@ -51,14 +51,14 @@ impl WorkingCopy {
 
 impl FileTree for WorkingCopy {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
-        lock(&self.refused).clear();
+        lock(&self.rejected).clear();
         lock(&self.misplaced).clear();
         let workspace = WorkspaceDirectory::open(&self.root)?;
         for name in ignored::FILES {
             if let Err(error) = read_file(&self.root, name, ignored::MAX_BYTES)
                 && error.kind() != io::ErrorKind::NotFound
             {
-                lock(&self.refused).push(refused_entry(name, &error.to_string()));
+                lock(&self.rejected).push(rejected_entry(name, &error.to_string()));
             }
         }
         let mut found = Vec::new();
@@ -116,9 +116,9 @@ impl FileTree for WorkingCopy {
     }
 
     fn problems(&self) -> Vec<Diagnostic> {
-        let mut refused = lock(&self.refused).clone();
-        refused.sort_unstable_by(|a, b| a.place.path.cmp(&b.place.path));
-        refused
+        let mut rejected = lock(&self.rejected).clone();
+        rejected.sort_unstable_by(|a, b| a.place.path.cmp(&b.place.path));
+        rejected
     }
 
     fn disk_root(&self) -> Option<&Path> {
@@ -127,7 +127,7 @@ impl FileTree for WorkingCopy {
 }
 
 impl WorkingCopy {
-    /// The path on disk, if it is in the workspace. Data may be linked, but only to other places of the workspace.
+    /// The path on disk, if it is in the workspace. Data may be linked, but only to other locations of the workspace.
     fn inside(&self, path: &str) -> Option<PathBuf> {
         if let Ok(path) = path_without_links(&self.root, path) {
             return Some(path);
@@ -190,7 +190,7 @@ impl WorkingCopy {
                     c.to_string()
                 }
             });
-            lock(&self.refused).push(refused_entry(
+            lock(&self.rejected).push(rejected_entry(
                 &shown.collect::<String>(),
                 "its name is not valid on every operating system",
             ));
@@ -203,7 +203,7 @@ impl WorkingCopy {
             } else {
                 "it is not a regular file"
             };
-            lock(&self.refused).push(refused_entry(&path, reason));
+            lock(&self.rejected).push(rejected_entry(&path, reason));
             return Ok(None);
         }
         Ok(Some(Entry {

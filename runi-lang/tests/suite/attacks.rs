@@ -81,7 +81,7 @@ pub(crate) fn codes_of_steps(steps: &str, sink: &str, denied: bool) -> Vec<Strin
 }
 
 #[track_caller]
-pub(crate) fn refused(steps: &str, sink: &str, denied: bool, code: &str) {
+pub(crate) fn rejected(steps: &str, sink: &str, denied: bool, code: &str) {
     let found = codes_of_steps(steps, sink, denied);
     assert!(
         found.iter().any(|found| found.ends_with(code)),
@@ -99,12 +99,12 @@ fn a_release_does_not_cover_earlier_steps() {
         "  @step(name=A)\n    @do x = lower(name)\n  @step(name=B)\n    @do n = length(name)\n    @do keep id, x, n\n{}",
         release("name")
     );
-    refused(&steps, "", false, "E0501");
+    rejected(&steps, "", false, "E0501");
     let steps = format!(
         "  @step(name=A)\n    @do keep where salary > 5\n  @step(name=B)\n    @do n = salary % 2\n    @do keep id, n\n{}",
         release("salary")
     );
-    refused(&steps, "", true, "E0501");
+    rejected(&steps, "", true, "E0501");
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_release_does_not_cover_values_in_another_form() {
         ("name", "case when name <> '' then name end"),
         ("name", "name || ''"),
     ] {
-        refused(
+        rejected(
             &format!(
                 "  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n{}",
                 release(field)
@@ -128,7 +128,7 @@ fn a_release_does_not_cover_values_in_another_form() {
             "E0501",
         );
     }
-    refused(
+    rejected(
         &format!(
             "  @step(name=A)\n    @do select max(name) as x from p\n{}",
             release("name")
@@ -138,7 +138,7 @@ fn a_release_does_not_cover_values_in_another_form() {
         "E0501",
     );
     for value in ["salary + 0", "struct(salary)", "-salary"] {
-        refused(
+        rejected(
             &format!(
                 "  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n{}",
                 release("salary")
@@ -148,7 +148,7 @@ fn a_release_does_not_cover_values_in_another_form() {
             "E0501",
         );
     }
-    refused(
+    rejected(
         &format!(
             "  @step(name=A)\n    @do select array_agg(salary) as x from p\n{}",
             release("salary")
@@ -162,8 +162,8 @@ fn a_release_does_not_cover_values_in_another_form() {
 #[test]
 fn a_release_names_one_field() {
     let step = "  @step(name=A)\n    @do select p.id, length(p.name) as n, length(q.name) as x from p join q on p.id = q.id\n";
-    refused(&format!("{step}{}", release("name")), "", false, "E0506");
-    refused(
+    rejected(&format!("{step}{}", release("name")), "", false, "E0506");
+    rejected(
         &format!("{step}{}", release("Person.name")),
         "",
         false,
@@ -174,8 +174,8 @@ fn a_release_names_one_field() {
 #[test]
 fn a_wider_type_does_not_make_a_mask_finer() {
     let step = "  @step(name=A)\n    @do at = cast(born as timestamp), pay = cast(salary as decimal(30, 2))\n";
-    refused(step, ", contract=Rounded", false, "E0308");
-    refused(
+    rejected(step, ", contract=Rounded", false, "E0308");
+    rejected(
         "  @step(name=A)\n    @do pay = cast(salary as float64)\n",
         ", contract=Step",
         false,
@@ -186,9 +186,9 @@ fn a_wider_type_does_not_make_a_mask_finer() {
 #[test]
 fn guesses_are_not_hashed_beside_values() {
     let union = "  @step(name=A)\n    @do select id, name as x, null as guess from p union all select 0, word, word from w\n";
-    refused(union, ", contract=Hashed", false, "E0501");
+    rejected(union, ", contract=Hashed", false, "E0501");
     let joined = "  @step(name=A)\n    @do select p.id, coalesce(p.name, w.word) as x, w.word as guess from p cross join w\n";
-    refused(joined, ", contract=Hashed", false, "E0501");
+    rejected(joined, ", contract=Hashed", false, "E0501");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn hashes_do_not_compare_values() {
         let step = format!(
             "  @step(name=A)\n    @do select p.id, {value} as x, w.word as guess from p cross join w\n"
         );
-        refused(
+        rejected(
             &step.replace("greatest(name", "greatest(p.name"),
             ", contract=Hashed",
             false,
@@ -233,13 +233,13 @@ fn a_file_does_not_change_the_form_of_a_value() {
 #[test]
 fn rules_and_failures_choose_rows() {
     // Only whether a source's float is NaN is public.
-    refused(
+    rejected(
         "  @step(name=A)\n    @do x = score * 1e308 * 10\n  @step(name=B)\n    @do keep where isnan(x - x)\n    @do keep id\n",
         "",
         true,
         "E0501",
     );
-    refused(
+    rejected(
         "  @step(name=A)\n    @do x = score * 1e308 * 10 - 1e308\n  @step(name=B)\n    @do keep where isnan(x)\n    @do keep id\n",
         "",
         true,
@@ -250,27 +250,27 @@ fn rules_and_failures_choose_rows() {
         "length(name) < 1.5",
         "length(ltrim(name, 'A')) = 0",
     ] {
-        refused(
+        rejected(
             &format!("  @step(name=A)\n    @do keep where {length}\n    @do keep id\n"),
             "",
             true,
             "E0501",
         );
     }
-    refused(
+    rejected(
         "  @step(name=A)\n    @do keep id, salary\n",
         ", contract=High",
         true,
         "E0501",
     );
-    refused(
+    rejected(
         "  @step(name=A)\n    @do x = 1 / (salary - 5) is null\n    @do keep id\n",
         "",
         true,
         "E0501",
     );
     let floor = "  @step(name=A)\n    @do select name is null as x, count(*) as n from p group by name is null\n    @min_group(2, of=salary)\n";
-    refused(floor, "", true, "E0501");
+    rejected(floor, "", true, "E0501");
 }
 
 #[test]
@@ -300,19 +300,19 @@ fn aggregates_do_not_compare_values_with_guesses() {
             "  @step(name=V)\n    @do select {value} as v from p where id = 1 union all select {guess} from w\n  @step(name=A)\n    @do select 1 as id, {aggregate}(v) as x from V\n"
         )
     };
-    refused(
+    rejected(
         &union("first_value", "name", "word"),
         ", contract=Hashed",
         false,
         "E0501",
     );
-    refused(
+    rejected(
         &union("min", "name", "word"),
         ", contract=Short",
         false,
         "E0501",
     );
-    refused(
+    rejected(
         &union("avg", "salary", "amount"),
         ", contract=Coarse",
         false,
@@ -327,14 +327,14 @@ fn the_keys_of_a_map_depend_on_its_value() {
         "tests['hiv'] is null",
         "coalesce(get_field(tests, 'hiv') <> '', false)",
     ] {
-        refused(
+        rejected(
             &format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n"),
             "",
             false,
             "E0501",
         );
     }
-    refused(
+    rejected(
         "  @step(name=A)\n    @do select count(tests['hiv']) as n from p\n",
         "",
         false,
@@ -406,7 +406,7 @@ fn alerts_count_rows() {
 #[test]
 fn small_groups_depend_on_computed_columns() {
     let step = "  @step(name=A)\n    @do select q, count(*) as n from (select id % 2 as q, salary / 2 as v from p) group by q\n    @min_group(2, of=v)\n";
-    refused(step, "", true, "E0501");
+    rejected(step, "", true, "E0501");
 }
 
 #[test]
@@ -421,7 +421,7 @@ fn expressions_that_fail_for_some_values_choose_rows() {
             "  @step(name=J)\n    @do select id, name, salary, word, amount from p cross join w\n  @step(name=A)\n    @do x = {} is null\n    @do keep id\n",
             value.replace("w.", "")
         );
-        refused(&step, "", true, "E0501");
+        rejected(&step, "", true, "E0501");
     }
 }
 
@@ -449,7 +449,7 @@ fn an_empty_result_shows_a_value() {
         "nullif(regexp_replace(name, '^C.*', ''), '') is null",
         "coalesce(nullif(left(name, salary - 1), ''), '-') = '-'",
     ] {
-        refused(
+        rejected(
             &format!("  @step(name=A)\n    @do x = {value}\n    @do keep id, x\n"),
             "",
             false,
@@ -457,14 +457,14 @@ fn an_empty_result_shows_a_value() {
         );
     }
     let steps = "  @step(name=A)\n    @do y = replace(name, 'Ada', '')\n  @step(name=B)\n    @do x = nullif(y, '') is null\n    @do keep id, x\n";
-    refused(steps, "", false, "E0501");
-    refused(
+    rejected(steps, "", false, "E0501");
+    rejected(
         "  @step(name=A)\n    @do select count(nullif(substr(name, 2), '')) as n from p\n",
         "",
         false,
         "E0501",
     );
-    refused(
+    rejected(
         "  @step(name=A)\n    @do keep where nullif(replace(name, 'Ada', ''), '') is null\n    @do keep id\n",
         "",
         true,
@@ -476,12 +476,12 @@ fn an_empty_result_shows_a_value() {
 fn hashes_do_not_rank_values() {
     let steps = "  @step(name=A)\n    @do select p.id, max(q.salary) as m from p join p q on q.id <= p.id group by p.id\n  @step(name=B)\n    \
                  @do select id, cast(m as string) as x from A\n";
-    refused(steps, ", contract=Hashed", false, "E0501");
+    rejected(steps, ", contract=Hashed", false, "E0501");
 }
 
 #[test]
 fn a_part_of_a_few_values_shows_them() {
-    refused(
+    rejected(
         "  @step(name=A)\n    @do x = cast(salary > 5 as string)\n    @do keep id, x\n",
         ", contract=Short",
         false,
@@ -526,7 +526,7 @@ fn cleaned_values_can_be_masked() {
             "{value}: {found:?}"
         );
     }
-    refused(
+    rejected(
         "  @step(name=A)\n    @do x = regexp_replace(name, '[^a]', '', 'g')\n    @do keep id, x\n",
         ", contract=Hashed",
         false,
@@ -542,7 +542,7 @@ fn a_cast_does_not_make_a_mask_finer() {
         "cast(cast(born as timestamp) as bigint)",
         "cast(name as bigint)",
     ] {
-        refused(
+        rejected(
             &format!("  @step(name=A)\n    @do x = cast({value} as float64)\n    @do keep id, x\n"),
             ", contract=Coarse",
             false,
@@ -554,7 +554,7 @@ fn a_cast_does_not_make_a_mask_finer() {
 #[test]
 fn an_empty_text_does_not_hide_a_guess() {
     let union = "  @step(name=A)\n    @do select id, name as x from p union all select 0, word || '' from w\n";
-    refused(union, ", contract=Hashed", false, "E0501");
+    rejected(union, ", contract=Hashed", false, "E0501");
 }
 
 /// Readers of a field may see rows that it selects, but `salary * 0` is not the field.
@@ -569,7 +569,7 @@ fn a_column_without_values_does_not_permit_a_choice() {
         let step = format!(
             "  @step(name=A)\n    @do select id, {value} as salary from p order by salary\n"
         );
-        refused(&step, ", contract=Pay", true, "E0501");
+        rejected(&step, ", contract=Pay", true, "E0501");
     }
 }
 
@@ -604,20 +604,20 @@ fn a_renamed_column_keeps_its_labels_under_the_old_name() {
 #[test]
 fn the_order_of_an_aggregate_is_that_of_the_rows() {
     let steps = "  @step(name=A)\n    @do select first_value(id) as x, array_agg(id order by salary) as z from p\n  @step(name=B)\n    @do keep x\n";
-    refused(steps, "", true, "E0501");
+    rejected(steps, "", true, "E0501");
 }
 
 #[test]
 fn a_pattern_removes_all_characters_or_none() {
     let one = "regexp_replace(name, '[^0-9]', '')";
-    refused(
+    rejected(
         &format!("  @step(name=A)\n    @do x = {one}\n    @do keep id, x\n"),
         ", contract=Hashed",
         false,
         "E0501",
     );
     let digits = "nullif(regexp_replace(name, '[^0-9]', '', 'g'), '') is null";
-    refused(
+    rejected(
         &format!("  @step(name=A)\n    @do x = {digits}\n    @do keep id, x\n"),
         "",
         false,
@@ -632,7 +632,7 @@ fn a_check_that_can_fail_chooses_rows() {
         "  @step(name=A)\n    @do select id, salary from p\n    @then 1 / (salary - 42) is not null\n",
         "  @step(name=A)\n    @then 1 / id is not null or 1 / (salary - 42) is not null\n",
     ] {
-        refused(
+        rejected(
             &format!("{step}  @step(name=B)\n    @do keep id\n"),
             "",
             true,
@@ -644,8 +644,8 @@ fn a_check_that_can_fail_chooses_rows() {
 #[test]
 fn an_average_with_constants_is_not_generalised() {
     let union = "  @step(name=A)\n    @do select id, avg(h) as x from (select id, salary as h from p union all select id, 18 from p) q group by id\n";
-    refused(union, ", contract=Coarse", false, "E0501");
-    refused(
+    rejected(union, ", contract=Coarse", false, "E0501");
+    rejected(
         "  @step(name=A)\n    @do select 1 as id, avg(case when id = 1 then salary else 18 end) as x from p\n",
         ", contract=Coarse",
         false,
@@ -655,7 +655,7 @@ fn an_average_with_constants_is_not_generalised() {
 
 #[test]
 fn dropped_rows_leave_equal_values() {
-    refused(
+    rejected(
         "  @step(name=J)\n    @do select name, word from p cross join w\n  @step(name=A)\n    @do drop where name <> word\n    @do keep word\n",
         "",
         false,

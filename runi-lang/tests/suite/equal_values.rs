@@ -1,6 +1,6 @@
 //! Conditions that select equal values, so that one column shows the values of another.
 
-use crate::attacks::{codes_of_steps, refused};
+use crate::attacks::{codes_of_steps, rejected};
 use crate::support::{check, codes};
 
 /// The scenario only has notes about rows.
@@ -51,14 +51,14 @@ fn guesses_that_are_selected_by_a_value_have_its_labels() {
         let step = format!(
             "  @step(name=A)\n    @do select word, amount, day from p cross join w where {condition}\n"
         );
-        refused(&step, "", false, "E0501");
+        rejected(&step, "", false, "E0501");
     }
     let name = "(select max(name) from p)";
     for condition in [
         format!("contains({name}, word)"),
         format!("word >= {name} and word <= {name}"),
     ] {
-        refused(
+        rejected(
             &format!("  @step(name=A)\n    @do select word from w where {condition}\n"),
             "",
             false,
@@ -66,19 +66,19 @@ fn guesses_that_are_selected_by_a_value_have_its_labels() {
         );
     }
     let inside = "exists (select 1 from p where name >= w.word and name <= w.word)";
-    refused(
+    rejected(
         &format!("  @step(name=A)\n    @do select word from w where {inside}\n"),
         "",
         false,
         "E0501",
     );
-    refused(
+    rejected(
         "  @step(name=A)\n    @do select x.word from p join (select word, word as k from w) x on p.name = x.k\n",
         "",
         false,
         "E0501",
     );
-    refused(
+    rejected(
         "  @step(name=A)\n    @do select name, word, word as k from p cross join w\n  @step(name=B)\n    @do keep where name = k\n    @do keep word\n",
         "",
         false,

@@ -1,6 +1,6 @@
 //! Conditions that tell which value of a list a sensitive one is.
 
-use crate::attacks::{codes_of_steps, refused};
+use crate::attacks::{codes_of_steps, rejected};
 use crate::support::{check, codes};
 
 #[test]
@@ -15,7 +15,7 @@ fn conditions_on_aggregates_do_not_choose_equal_values() {
         let steps = format!(
             "  @step(name=A)\n    @do select p.id, w.amount from p, w group by p.id, w.amount having {condition}\n"
         );
-        refused(&steps, "", false, "E0501");
+        rejected(&steps, "", false, "E0501");
     }
 }
 
@@ -31,7 +31,7 @@ fn a_limit_of_several_columns_does_not_choose_equal_values() {
         let steps = format!(
             "  @step(name=A)\n    @do select p.id, w.amount from p join w on {condition}\n"
         );
-        refused(&steps, "", false, "E0501");
+        rejected(&steps, "", false, "E0501");
     }
 }
 

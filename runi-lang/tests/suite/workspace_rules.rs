@@ -325,7 +325,7 @@ fn a_fix_that_introduces_an_error_is_refused() {
     )]);
     let changes = workspace.fix(&report, true, engine).unwrap();
     assert_eq!(
-        changes.refused,
+        changes.rejected,
         ["write `name`"],
         "the renamed key would have the wrong type"
     );

@@ -1,7 +1,7 @@
-//! Diagnostics as plain values: a code, places, help and fixes. Nothing here prints.
+//! Diagnostics as plain values: a code, spans, help and fixes. Nothing here prints.
 //!
 //! A check builds a diagnostic with a function of [`crate::diagnostics`], a query returns it in a list, and the outermost caller resolves
-//! its places and passes it to a renderer. A place in *another* file names an item instead of an offset ([`At::Item`]), so that moving a
+//! its spans and passes it to a renderer. A span in *another* file names an item instead of an offset ([`At::Item`]), so that moving a
 //! line in that file does not re-run the check.
 
 mod place;
@@ -80,7 +80,7 @@ pub struct Fix {
     pub edits: Vec<Edit>,
 }
 
-/// A secondary place with a short explanation.
+/// A secondary span with a short explanation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Label {
     pub place: Place,
@@ -167,7 +167,7 @@ impl Diagnostic {
         self
     }
 
-    /// Adds a fix with one edit, in the file of the primary place.
+    /// Adds a fix with one edit, in the file of the primary span.
     #[must_use]
     pub fn with_fix(
         mut self,
@@ -189,7 +189,7 @@ impl Diagnostic {
         self
     }
 
-    /// Adds a fix that replaces the text at the primary place. If this place has no range, there is nothing to replace and no fix.
+    /// Adds a fix that replaces the text at the primary span. If this span has no range, there is nothing to replace and no fix.
     #[must_use]
     pub fn with_replacement(self, applicability: Applicability, text: impl Into<String>) -> Self {
         let Some(range) = self.place.text_range() else {

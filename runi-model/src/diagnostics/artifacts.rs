@@ -11,7 +11,7 @@ codes! {
     ALREADY_PUBLISHED = "E1105", "already-published", Error;
     /// The version is too low for the changes since the last published one.
     VERSION_TOO_LOW = "E1106", "version-too-low", Error;
-    /// A registry on the network refuses a request, or does not answer.
+    /// A registry on the network rejects a request, or does not answer.
     REGISTRY_FAILED = "E1107", "registry-failed", Error;
     /// A file of an artifact cannot be read or written, for example because the disk is full.
     FILE_FAILED = "E1108", "artifact-file-failed", Error;

@@ -1,4 +1,4 @@
-//! Scenarios that cannot follow a table of PostgreSQL, and servers that do not send its changes.
+//! Scenarios that cannot follow a PostgreSQL table, and servers that do not send its changes.
 
 use crate::diagnostic::{Diagnostic, Place};
 
@@ -21,6 +21,6 @@ pub fn cannot_follow(
     help: impl Into<String>,
 ) -> Diagnostic {
     Diagnostic::new(&CANNOT_FOLLOW, place, message)
-        .with_note("after each batch, a follower must have the rows that one run over the whole table would write")
+        .with_note("after each batch, a CDC stream's output must have the rows that one run over the whole table would write")
         .with_help(help)
 }

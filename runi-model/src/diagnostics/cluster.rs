@@ -29,7 +29,7 @@ pub fn never_due(place: Place, pattern: &str) -> Diagnostic {
     Diagnostic::new(
         &NEVER_DUE,
         place,
-        format!("no time fits `{pattern}`, so the scenario would never run"),
+        format!("no time matches `{pattern}`, so the scenario would never run"),
     )
     .with_help("choose a day that the month has; `L` stands for its last day")
 }
@@ -51,7 +51,7 @@ pub fn unknown_zone(place: Place, name: &str, known: &[String]) -> Diagnostic {
             unknown,
             name,
             known,
-            "write a name of the IANA database, such as `Europe/Paris` or `UTC`",
+            "use an IANA time zone name, such as `Europe/Paris` or `UTC`",
         ),
     }
 }
@@ -64,7 +64,7 @@ pub fn no_writer(place: Place, scenario: &str) -> Diagnostic {
         format!("`{scenario}` has `@schedule(after=inputs)`, but no scenario writes what it reads"),
     )
     .with_note("a cluster only notices what the scenarios of the same workspace publish")
-    .with_help("let it look for new data regularly, such as with `@schedule(\"*/15 * * * *\")`")
+    .with_help("poll for new data instead, for example with `@schedule(\"*/15 * * * *\")`")
 }
 
 #[must_use]

@@ -29,14 +29,14 @@ codes! {
     /// An entry that the compiler does not read, such as a symbolic link.
     /// A repository with a package cannot be fetched.
     FETCH_FAILED = "E0928", "fetch-failed", Error;
-    REFUSED_ENTRY = "W0915", "refused-entry", Warning;
+    REJECTED_ENTRY = "W0915", "refused-entry", Warning;
 }
 
 /// `path` is already escaped for display; `why` is a clause, such as `it is a symbolic link`.
 #[must_use]
-pub fn refused_entry(path: &str, why: &str) -> Diagnostic {
+pub fn rejected_entry(path: &str, why: &str) -> Diagnostic {
     Diagnostic::new(
-        &REFUSED_ENTRY,
+        &REJECTED_ENTRY,
         Place::file(path),
         format!("`{path}` is not read: {why}"),
     )

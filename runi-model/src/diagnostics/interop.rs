@@ -46,7 +46,7 @@ pub fn foreign_value(
     }
 }
 
-/// A problem that the contract parser found in a tag, moved to the place of the tag in the source file.
+/// A problem that the contract parser found in a tag, moved to the location of the tag in the source file.
 #[must_use]
 pub fn foreign_tag(place: Place, problem: &Diagnostic) -> Diagnostic {
     let mut diagnostic = Diagnostic::new(&FOREIGN_VALUE, place, problem.message.clone());

@@ -1,4 +1,4 @@
-//! Errors of Kafka while a pipeline runs.
+//! Kafka errors while a pipeline runs.
 
 codes! {
     BROKERS_UNREACHABLE = "E1901", "brokers-unreachable", Error;

@@ -157,7 +157,7 @@ pub fn ambiguous_step(place: Place, name: &str, candidates: &[String]) -> Diagno
     ))
 }
 
-/// `kind` is `view` for a source or a step; `first` is the first definition, if it has a place.
+/// `kind` is `view` for a source or a step; `first` is the first definition, if it has a span.
 #[must_use]
 pub fn duplicate_name(place: Place, kind: &str, name: &str, first: Option<Place>) -> Diagnostic {
     let (kind, help) = if kind == "view" {
@@ -257,7 +257,7 @@ pub fn unknown_function(place: Place, name: &str, known: &[String]) -> Diagnosti
         diagnostic,
         &lower,
         known,
-        "the functions are those of DataFusion: https://datafusion.apache.org/user-guide/sql/",
+        "see the DataFusion function reference: https://datafusion.apache.org/user-guide/sql/",
     )
 }
 

@@ -50,7 +50,7 @@ pub struct Leak<'a> {
     pub column: &'a str,
     /// Such as `@pii(email)`.
     pub label: &'a str,
-    /// The sink's contract and the place of the field in it.
+    /// The sink's contract and the span of the field in it.
     pub contract: Option<(&'a str, Place)>,
     pub mask: MaskProblem<'a>,
     /// A mask that is enough.
@@ -101,7 +101,7 @@ pub fn sensitive_leak(place: Place, leak: Leak<'_>) -> Diagnostic {
         diagnostic = diagnostic.with_secondary(place, what);
     }
     if is_result {
-        diagnostic = diagnostic.with_note("if this result identifies nobody, let it go with `@release(…)` below the step that computes it");
+        diagnostic = diagnostic.with_note("if this result identifies nobody, allow it with `@release(…)` below the step that computes it");
     }
     match leak.contract {
         Some((_, field)) if !matches!(leak.mask, MaskProblem::Missing) => diagnostic
@@ -301,7 +301,7 @@ pub fn golden_leak(place: Place, sink: &str, columns: &[String]) -> Diagnostic {
         .with_help("add `input=\"golden/….csv\"` with a file of made-up rows, or hide the column with `@mask(null)`")
 }
 
-/// `wanted` is the mask that the policy of `herd` requires for `category`; `declared` is the place of the field.
+/// `wanted` is the mask that the policy of `herd` requires for `category`; `declared` is the span of the field.
 #[must_use]
 pub fn weaker_than_policy(
     place: Place,

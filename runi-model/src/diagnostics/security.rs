@@ -63,9 +63,9 @@ pub fn no_advisories() -> Diagnostic {
     Diagnostic::new(
         &NO_ADVISORIES,
         Place::file(MANIFEST),
-        "vulnerabilities were not checked, because there is no database of them",
+        "vulnerabilities were not checked, because there is no advisory database",
     )
-    .with_help("name a directory with advisories of OSV: `--db DIR`")
+    .with_help("pass a directory of OSV advisories: `--db DIR`")
 }
 
 /// `what` is the kind of the secret, with an article.
@@ -103,9 +103,7 @@ pub fn moving_package(place: Place, name: &str, reference: &str) -> Diagnostic {
     Diagnostic::new(
         &MOVING_PACKAGE,
         place,
-        format!(
-            "the package `{name}` follows `{reference}`, so its next update can bring anything"
-        ),
+        format!("the package `{name}` follows `{reference}`, so any update can change its code"),
     )
     .with_help("use a `tag` or a `rev`")
 }

@@ -17,7 +17,7 @@ codes! {
     SWITCH_WITHOUT_OTHERWISE = "E0404", "switch-without-otherwise", Error;
     /// An `otherwise` without a `when` on the same step, or a second `otherwise`.
     OTHERWISE_WITHOUT_SWITCH = "E0405", "otherwise-without-switch", Error;
-    /// Two sinks write to the same place, or a scenario writes to a place that it reads.
+    /// Two sinks write to the same location, or a scenario writes to a location that it reads.
     SAME_TARGET = "E0406", "same-target", Error;
     /// A required field with `@mask(null)`.
     NULL_MASK_REQUIRED = "E0407", "null-mask-required", Error;
@@ -31,7 +31,7 @@ codes! {
     LOCAL_DAY = "W0411", "local-day", Warning;
 }
 
-/// `known` are the columns that reach the sink; `declared` is the place of the field.
+/// `known` are the columns that reach the sink; `declared` is the location of the field.
 #[must_use]
 pub fn sink_missing_column(
     place: Place,

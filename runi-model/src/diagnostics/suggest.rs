@@ -45,7 +45,7 @@ pub(super) fn replacement(word: &str, known: &str) -> Applicability {
     }
 }
 
-/// Suggests `text` for the text at the place of the diagnostic.
+/// Suggests `text` for the text at the location of the diagnostic.
 pub(super) fn did_you_mean(
     diagnostic: Diagnostic,
     text: &str,

@@ -299,7 +299,7 @@ const FOREIGN_TAGS: &[(&str, &str)] = &[
     ("max", "write `@range(max=…)`"),
 ];
 
-/// The place is the tag's name with its `@`; `similar` is a known tag with a similar name.
+/// The position is the tag's name with its `@`; `similar` is a known tag with a similar name.
 #[must_use]
 pub fn unknown_tag(place: Place, name: &str, similar: Option<&str>, known: &[&str]) -> Diagnostic {
     let diagnostic = Diagnostic::new(&UNKNOWN_TAG, place, format!("unknown tag `@{name}`"));
@@ -319,7 +319,7 @@ pub fn unknown_tag(place: Place, name: &str, similar: Option<&str>, known: &[&st
     }
 }
 
-/// The place is the argument's name; `similar` is a known argument with a similar name.
+/// The position is the argument's name; `similar` is a known argument with a similar name.
 #[must_use]
 pub fn unknown_argument(
     place: Place,
@@ -390,7 +390,7 @@ pub fn duplicate(place: Place, what: &str, first: Place) -> Diagnostic {
         .with_help("remove one of them")
 }
 
-/// The place is the type's name; `fix` is the suggested type, the range that it replaces, and whether it has exactly the same values.
+/// The position is the type's name; `fix` is the suggested type, the range that it replaces, and whether it has exactly the same values.
 #[must_use]
 pub fn unknown_type(
     place: Place,
@@ -462,7 +462,7 @@ pub fn guarded_shape_change(place: Place, what: &str, when: Place) -> Diagnostic
     .with_help("move it to a step without `@when`")
 }
 
-/// The place is the `@when`.
+/// The position is the `@when`.
 #[must_use]
 pub fn guarded_query(place: Place, query: Place) -> Diagnostic {
     Diagnostic::new(
@@ -509,7 +509,7 @@ pub fn missing_body(place: Place) -> Diagnostic {
         .with_help("write it after the tag: a condition such as `price > 0`, or for a `@do` an action such as `price = price * 2`")
 }
 
-/// The place is the word with its colon; `keyword` is the correct one, without a colon.
+/// The position is the word with its colon; `keyword` is the correct one, without a colon.
 #[must_use]
 pub fn misspelled_keyword(place: Place, keyword: &str) -> Diagnostic {
     misspelled(place, "misspelled keyword", &format!("{keyword}:"))

@@ -1,7 +1,7 @@
 //! Errors of synthetic data.
 
 codes! {
-    /// No row was found that keeps all rules of a contract.
+    /// No row was found that satisfies all rules of a contract.
     CONTRADICTION = "E1501", "no-row-found", Error;
     /// A key has fewer values than there are rows.
     TOO_FEW_VALUES = "E1502", "too-few-values", Error;

@@ -12,7 +12,7 @@ codes! {
     NULL_PASSES = "W0201", "null-passes", Warning;
     TYPE_MISMATCH = "E0202", "type-mismatch", Error;
     NOT_BOOLEAN = "E0203", "not-boolean", Error;
-    /// Valid SQL that is not allowed at this place, such as a subquery in a row expression.
+    /// Valid SQL that is not allowed at this span, such as a subquery in a row expression.
     SQL_NOT_ALLOWED = "E0204", "sql-not-allowed", Error;
     /// SQL that the engine rejects for a reason without its own code.
     SQL_OTHER = "E0205", "sql-other", Error;

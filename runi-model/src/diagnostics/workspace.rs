@@ -130,15 +130,15 @@ pub fn missing_path(place: Place, path: &str, similar: Option<&str>) -> Diagnost
     }
 }
 
-/// A file that is missing, or outside of the workspace.
+/// A file that is missing, or outside the workspace.
 #[must_use]
 pub fn linked_path(place: Place, path: &str) -> Diagnostic {
     Diagnostic::new(
         &MISSING_PATH,
         place,
-        format!("`{path}` is a link that leads to no file of the workspace"),
+        format!("`{path}` is a symbolic link to no file in the workspace"),
     )
-    .with_label("not a file of the workspace")
+    .with_label("not a file in the workspace")
     .with_help("copy the file, or set an absolute path under `[env.NAME.sources]` in `Runi.toml`")
 }
 
@@ -188,7 +188,7 @@ pub fn unused_rebind(place: Place, what: &str, name: &str, similar: Option<&str>
     }
 }
 
-/// `names` are the scenarios of the cycle, in order; `others` are the places and names of all but the first.
+/// `names` are the scenarios of the cycle, in order; `others` are the spans and names of all but the first.
 #[must_use]
 pub fn scenario_cycle(place: Place, names: &[String], others: Vec<(Place, String)>) -> Diagnostic {
     let cycle: Vec<String> = names

@@ -1,4 +1,4 @@
-//! Tables of MySQL and Snowflake, and of the files of SQLite and DuckDB.
+//! Tables in MySQL and Snowflake, and of the files of SQLite and DuckDB.
 //!
 //! The path of a table is that of its database, followed by its name: `mysql://host/shop/orders` or `data/shop.db/orders`. So the rules for
 //! paths also hold for a database file, and each of its tables is a dataset of its own.
@@ -58,7 +58,7 @@ impl System {
             .then_some(Self::DuckDb)
     }
 
-    /// Reads the value of `table=`. Only DuckDB and Snowflake have schemas, and the default one of DuckDB is left out. `None` if the name
+    /// Reads the value of `table=`. Only DuckDB and Snowflake have schemas, and DuckDB's default is left out. `None` if the name
     /// is invalid, or belongs to Runi.
     #[must_use]
     pub fn table(self, text: &str) -> Option<TableName> {

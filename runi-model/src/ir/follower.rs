@@ -1,4 +1,4 @@
-//! Streams whose source is a table of PostgreSQL. Their sinks follow its changes.
+//! Streams whose source is a PostgreSQL table. Their sinks follow its changes.
 
 use super::{Format, Node, NodeKind, Pipeline, SourceNode};
 

@@ -103,7 +103,7 @@ pub enum Tolerance {
     Time(Duration),
 }
 
-// Parsing refuses NaN.
+// Parsing rejects NaN.
 impl Eq for Tolerance {}
 
 impl Tolerance {
@@ -120,7 +120,7 @@ impl Tolerance {
         Ok((column, amount.trim().parse()?))
     }
 
-    /// Whether it accepts nothing that `other` refuses.
+    /// Whether it accepts nothing that `other` rejects.
     #[must_use]
     pub fn is_within(self, other: Self) -> bool {
         match (self, other) {

@@ -1,4 +1,4 @@
-//! Topics of Kafka: their addresses, and the formats of their messages.
+//! Kafka topics: their addresses, and the formats of their messages.
 
 use super::{Format, Location};
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ impl Topic {
         !matches!(name, "" | "." | "..") && name.len() < 250 && name.bytes().all(is_allowed)
     }
 
-    /// The place of the topic with this name. `None` if the name is invalid.
+    /// The location of the topic with this name. `None` if the name is invalid.
     #[must_use]
     pub fn at(self, brokers: &Brokers, name: &str) -> Option<Location> {
         Some(Location::new(brokers.address(name)?, Format::Kafka(self)))

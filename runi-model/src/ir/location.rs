@@ -5,7 +5,7 @@ use super::{FixedWidth, Layout, Shape, Sheet, System};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// The place of a source or a sink.
+/// The location of a source or a sink.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Location {
     /// A path with `/`, relative to the workspace, or an address such as `s3://bucket/rows.csv`, whose scheme chooses the connector.
@@ -35,10 +35,10 @@ pub enum Format {
     },
     /// Arrow IPC files.
     Arrow,
-    /// A topic of Kafka.
+    /// A Kafka topic.
     Kafka(super::Topic),
     Delta,
-    /// A table of MySQL, SQLite, DuckDB or Snowflake.
+    /// A table in MySQL, SQLite, DuckDB or Snowflake.
     Database {
         system: System,
         /// How the environment logs in. `None` for a file.
@@ -250,17 +250,17 @@ const ELSEWHERE: &str = "elsewhere";
 
 /// Where an output with this path is if its environment writes all outputs to `place`.
 #[must_use]
-pub fn path_in_place(place: &str, path: &str) -> String {
-    let place = place.trim_end_matches('/');
+pub fn path_in_place(base: &str, path: &str) -> String {
+    let base = base.trim_end_matches('/');
     match scheme(path) {
         Some(scheme) => format!(
-            "{place}/{ELSEWHERE}/{scheme}/{}",
+            "{base}/{ELSEWHERE}/{scheme}/{}",
             path.get(scheme.len() + 3..).unwrap_or_default()
         ),
         None if Path::new(path).has_root() => {
-            format!("{place}/{ELSEWHERE}/disk/{}", path.trim_start_matches('/'))
+            format!("{base}/{ELSEWHERE}/disk/{}", path.trim_start_matches('/'))
         }
-        None => format!("{place}/{path}"),
+        None => format!("{base}/{path}"),
     }
 }
 

@@ -196,7 +196,7 @@ impl Pipeline {
         })
     }
 
-    /// The places of all sources and sinks.
+    /// The locations of all sources and sinks.
     pub fn locations(&self) -> impl Iterator<Item = &Location> {
         self.sources()
             .map(|(_, source)| &source.location)

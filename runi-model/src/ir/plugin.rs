@@ -10,7 +10,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// The scheme of the places that plugins reach: `plugin://CONNECTOR/PATH`.
+/// The scheme of the locations that plugins reach: `plugin://CONNECTOR/PATH`.
 pub const PLUGIN: &str = "plugin";
 
 /// The code of a plugin, and what the workspace allows it to use.
@@ -141,7 +141,7 @@ pub struct PluginType {
 }
 
 impl Location {
-    /// The connector of a plugin, if it reaches this place.
+    /// The connector of a plugin, if it reaches this location.
     #[must_use]
     pub fn plugin_connector(&self) -> Option<&PluginType> {
         if let Format::Plugin(connector) = &self.format {
@@ -184,8 +184,8 @@ impl Pipeline {
             NodeKind::Rows(rows) => Some(&rows.bindings),
             NodeKind::Query(query) => Some(&query.bindings),
         });
-        let of_places = self.locations().filter_map(|place| {
-            if let Format::Plugin(used) = &place.format {
+        let of_locations = self.locations().filter_map(|location| {
+            if let Format::Plugin(used) = &location.format {
                 Some(&used.plugin)
             } else {
                 None
@@ -194,24 +194,24 @@ impl Pipeline {
         of_steps
             .chain([&self.variables])
             .flat_map(plugins_in)
-            .chain(of_places)
+            .chain(of_locations)
     }
 
     /// As [`Pipeline::plugins`], to replace them.
     pub fn plugins_mut(&mut self) -> impl Iterator<Item = &mut Arc<Plugin>> {
-        let (mut bindings, mut places) = (vec![&mut self.variables], Vec::new());
+        let (mut bindings, mut locations) = (vec![&mut self.variables], Vec::new());
         for node in &mut self.nodes {
             match &mut node.kind {
-                NodeKind::Source(source) => places.push(&mut source.location),
+                NodeKind::Source(source) => locations.push(&mut source.location),
                 NodeKind::Rows(rows) => bindings.push(&mut rows.bindings),
                 NodeKind::Query(query) => bindings.push(&mut query.bindings),
             }
         }
-        let places = places
+        let locations = locations
             .into_iter()
             .chain(self.sinks.iter_mut().map(|sink| &mut sink.location));
-        let of_places = places.filter_map(|place| {
-            if let Format::Plugin(used) = &mut place.format {
+        let of_locations = locations.filter_map(|location| {
+            if let Format::Plugin(used) = &mut location.format {
                 Some(&mut used.plugin)
             } else {
                 None
@@ -220,6 +220,6 @@ impl Pipeline {
         bindings
             .into_iter()
             .flat_map(plugins_in_mut)
-            .chain(of_places)
+            .chain(of_locations)
     }
 }

@@ -1,4 +1,4 @@
-//! How programs and people write files differently: encodings, numbers, dates, and the place of the records in a file.
+//! How programs and people write files differently: encodings, numbers, dates, and the location of the records in a file.
 
 use super::{Format, Location, RecordFormat};
 use chrono::{DateTime, NaiveDate, NaiveDateTime};

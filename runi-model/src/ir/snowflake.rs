@@ -14,7 +14,7 @@ pub enum Authenticator {
     OAuth,
 }
 
-/// A database in an account of Snowflake, and who uses it.
+/// A database in a Snowflake account, and who uses it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnowflakeUrl {
     pub user: String,

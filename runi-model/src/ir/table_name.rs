@@ -15,7 +15,7 @@ const ESCAPES: [(&str, &str); 6] = [
 /// A table and its schema. It is written as `sales.orders`, or as `sales."v1.orders"` if a part has one of the characters `."/*?`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableName {
-    /// Empty if the database has no schemas, and for the default one of DuckDB.
+    /// Empty if the database has no schemas, and for DuckDB's default.
     pub schema: String,
     pub name: String,
 }
@@ -87,7 +87,7 @@ fn needs_quotes(part: &str) -> bool {
     part.contains(['.', '"', '/', '*', '?'])
 }
 
-/// The first part of a name, and the text after it. As in SQL, two quotes inside of quotes are one.
+/// The first part of a name, and the text after it. As in SQL, two quotes inside quotes are one.
 fn part(text: &str) -> Option<(String, &str)> {
     let (part, rest) = match text.strip_prefix('"') {
         Some(quoted) => {

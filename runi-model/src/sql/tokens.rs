@@ -6,7 +6,7 @@
 use super::lexer::{Lexeme, next_lexeme};
 use std::borrow::Cow;
 
-/// Reserved words of SQL. A column with such a name needs quotes, so their case can be ignored.
+/// Reserved SQL words. A column with such a name needs quotes, so their case can be ignored.
 #[rustfmt::skip]
 pub(super) const RESERVED: &[&str] = &[
     "all", "and", "as", "asc", "between", "by", "case", "cast", "cross", "desc", "distinct", "else", "end", "except", "exists", "false",

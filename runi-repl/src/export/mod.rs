@@ -156,7 +156,7 @@ impl Session {
                 &files,
             )
         };
-        // `redact` keeps nulls. If these are sensitive too, the compiler refuses it.
+        // `redact` keeps nulls. If these are sensitive too, the compiler rejects it.
         let verified = compile(Mask::Redact)
             .or_else(|_| compile(Mask::Null))
             .and_then(|(workspace, pipeline)| {
@@ -403,7 +403,7 @@ fn caveats(
     for Environment { name, .. } in others.filter(|other| !settings(other, &copies, "").is_empty())
     {
         notes.push(Note::Warning(format!(
-            "`[env.{name}]` has other places for these tables, which the new scenario does not get"
+            "`[env.{name}]` has other locations for these tables, which the new scenario does not get"
         )));
     }
     notes
@@ -436,7 +436,7 @@ fn without_sources(manifest: &str) -> String {
     )
 }
 
-/// The lines of `Runi.toml` that let the new scenario read the same places as the old ones.
+/// The lines of `Runi.toml` that let the new scenario read the same locations as the old ones.
 fn settings(environment: &Environment, copies: &ScenarioParts, slug: &str) -> String {
     let mut found = BTreeMap::new();
     for (table, key, name) in &copies.bindings {

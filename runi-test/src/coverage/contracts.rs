@@ -18,7 +18,7 @@ use runi_model::ir::{Node, NodeKind, Pipeline, RowsNode, SinkNode};
 use runi_model::sql::{Bindings, literal, quote_name};
 use runi_model::types::DataType;
 
-/// A place where a contract is applied.
+/// A location where a contract is applied.
 #[derive(Clone, Copy)]
 struct ContractApplication<'p> {
     contract: &'p Contract,

@@ -72,7 +72,7 @@ impl Kind {
     }
 }
 
-/// One thing that a test can cover. Items sort by their place.
+/// One thing that a test can cover. Items sort by their location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Item {
     /// Relative to the workspace.

@@ -8,7 +8,7 @@ use runi_model::ir::{METRICS, Pipeline, Route};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum TestVisibility {
-    /// The rows that the sources set aside.
+    /// The rows that the sources quarantine.
     Sources,
     Quarantine,
     Counts,

@@ -269,7 +269,7 @@ fn candidates(field: &Field, wanted: usize) -> Result<CandidateValues, TestError
     })
 }
 
-/// For each text, whether it keeps the rules of the only field of `schema`.
+/// For each text, whether it satisfies the rules of the only field of `schema`.
 fn are_valid(
     texts: &[String],
     schema: &SchemaRef,

@@ -54,7 +54,7 @@ impl InitialRows {
     /// # Errors
     /// The file cannot be read, or the table could not have its rows.
     pub(crate) fn read(root: &Path, path: &str, sink: &SinkNode) -> Result<Self, TestError> {
-        let refuse = |line: Option<usize>, message: String| {
+        let reject = |line: Option<usize>, message: String| {
             TestError::InvalidInitialRows(GoldenProblem::new(
                 &BAD_BEFORE,
                 path,
@@ -66,19 +66,19 @@ impl InitialRows {
         let arrow_schema = to_arrow_schema(&schema(sink));
         let (table, lines) =
             TestTable::read(root, path, &arrow_schema).map_err(|error| match error {
-                TableError::Content { line, message } => refuse(line, message),
-                other => refuse(None, other.to_string()),
+                TableError::Content { line, message } => reject(line, message),
+                other => reject(None, other.to_string()),
             })?;
         let line = |row: usize| lines.get(row).copied();
         let diff = compare(&table, &arrow_schema, &[])?;
         if let Some(name) = diff.missing_columns.first() {
-            return Err(refuse(
+            return Err(reject(
                 super::line_of_column(&table, &lines, path, name),
                 format!("`{}` has no column `{name}`", sink.name),
             ));
         }
         if let Some(cell) = diff.unreadable.first() {
-            return Err(refuse(line(cell.row - 1), cell.to_string()));
+            return Err(reject(line(cell.row - 1), cell.to_string()));
         }
         let rows = table.select(sink.columns.iter().map(|column| &column.name));
         for (at, row) in rows.rows.iter().enumerate() {
@@ -88,7 +88,7 @@ impl InitialRows {
                 .zip(row)
                 .find(|(column, cell)| !column.nullable && cell.is_none())
             {
-                return Err(refuse(
+                return Err(reject(
                     line(at),
                     format!("`{}` has no value, but the table requires one", column.name),
                 ));
@@ -100,7 +100,7 @@ impl InitialRows {
             && by.iter().all(|name| key.contains(name))
             && let Some((at, cells)) = super::repeated_key(&rows, &arrow_schema, &key)?
         {
-            return Err(refuse(
+            return Err(reject(
                 line(at),
                 format!("an earlier row also has the key {cells}"),
             ));

@@ -137,7 +137,7 @@ impl<'a> Updates<'a> {
         );
     }
 
-    /// Runs the goldens again whose files were written. Returns the places of those that read one of them, but are not selected.
+    /// Runs the goldens again whose files were written. Returns the locations of those that read one of them, but are not selected.
     pub fn end_round(&mut self, results: &mut [TestResult]) -> Vec<String> {
         let written = std::mem::take(&mut self.written);
         let mut unselected = Vec::new();

@@ -213,7 +213,7 @@ fn filter_around(
     ))
 }
 
-/// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at its place.
+/// Whether a claim about single rows holds in one view. `in_filter` says that only true matters at its location.
 fn holds(
     typer: SqlTyper<'_>,
     claim: &EquivalenceClaim,

@@ -14,7 +14,7 @@ use runi_model::diagnostic::TextRange;
 use runi_model::sql::{Bindings, literal, quote_name};
 use runi_model::types::DataType;
 
-/// A contract at one place of a pipeline.
+/// A contract at one location of a pipeline.
 struct ContractSite<'a> {
     holder: ContractHolder,
     contract: &'a Contract,

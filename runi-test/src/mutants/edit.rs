@@ -19,7 +19,7 @@ pub(super) enum ContractHolder {
     Sink(usize),
 }
 
-/// The place of an SQL text in a pipeline. The first index is that of a node, a check or a sink.
+/// The location of an SQL text in a pipeline. The first index is that of a node, a check or a sink.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SqlSlot {
     Guard(usize, usize),

@@ -73,7 +73,7 @@ pub(super) fn link(tokens: &TokenizedSql<'_>, patches: &mut Vec<SqlPatch>) {
     }
 }
 
-/// The places in `area` that repeat a group. They do not overlap.
+/// The locations in `area` that repeat a group. They do not overlap.
 fn copies(tokens: &TokenizedSql<'_>, group: &TokenRange, area: &TokenRange) -> Vec<TokenRange> {
     let (mut copies, mut at) = (Vec::new(), area.start);
     while at + group.len() <= area.end {

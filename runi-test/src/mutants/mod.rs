@@ -1,7 +1,7 @@
 //! Mutation testing: makes small mistakes in compiled pipelines, and reports those that no test notices (ADR 0067).
 //!
 //! ```text
-//! sites, contracts, arguments   the parts of a pipeline that can change, and their places in the files
+//! sites, contracts, arguments   the parts of a pipeline that can change, and their locations in the files
 //! tokens, operators             the changes of an SQL text
 //! literals, groups              the values that replace literals; the copies of a grouped expression
 //! facts, values                 what is known about the rows at each point, and about computed values

@@ -67,21 +67,21 @@ const LOGICAL: &[&str] = &["and", "or"];
 pub(super) fn patches(tokens: &TokenizedSql<'_>, scopes: &QueryScopes) -> Vec<SqlPatch> {
     let mut patches = Vec::new();
     for at in 0..tokens.len() {
-        let mut place = TokenCursor {
+        let mut cursor = TokenCursor {
             tokens,
             at,
             patches: &mut patches,
         };
-        place.comparison();
-        place.negation();
-        place.conditions();
-        place.arithmetic();
-        place.literal();
-        place.call();
-        place.case();
-        place.rows();
-        place.order();
-        place.column(scopes);
+        cursor.comparison();
+        cursor.negation();
+        cursor.conditions();
+        cursor.arithmetic();
+        cursor.literal();
+        cursor.call();
+        cursor.case();
+        cursor.rows();
+        cursor.order();
+        cursor.column(scopes);
     }
     groups::link(tokens, &mut patches);
     patches

@@ -9,7 +9,7 @@ use std::fmt::{self, Write as _};
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     pub counts: MutantCounts,
-    /// In the order of their files and places.
+    /// In the order of their files and locations.
     pub survivors: Vec<Survivor>,
     pub untested: Vec<Untested>,
     /// The mutants with type errors. No test has judged them.

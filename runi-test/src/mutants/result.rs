@@ -87,7 +87,7 @@ impl AggregatedView<'_> {
     }
 }
 
-/// The calls of aggregates that see all rows of a group, outside of subqueries.
+/// The calls of aggregates that see all rows of a group, outside subqueries.
 fn aggregates(tokens: &TokenizedSql<'_>, area: &TokenRange) -> Vec<TokenRange> {
     let (mut calls, mut at) = (Vec::new(), area.start);
     while at < area.end {

@@ -1,4 +1,4 @@
-//! Finds the parts of a pipeline that can be mutated, and their places in the source files.
+//! Finds the parts of a pipeline that can be mutated, and their locations in the source files.
 
 use super::clause::ClauseRole;
 use super::edit::{ContractHolder, PipelineEdit, SqlSlot, mutate, output, query_result, views};
@@ -28,7 +28,7 @@ pub(super) struct SourceMutation {
     pub(super) operator: &'static str,
 }
 
-/// What a change does to one place in a pipeline.
+/// What a change does to one location in a pipeline.
 #[derive(Debug, Clone)]
 pub(super) struct SiteMutation {
     pub(super) change: SourceMutation,

@@ -1,6 +1,6 @@
 //! The tokens of an SQL text, with their byte ranges and their nesting.
 //!
-//! A mutant is a change of the text, so that it can be shown at its place. The syntax tree of sqlparser has no positions for operators and
+//! A mutant is a change of the text, so that it can be shown at its location. The syntax tree of sqlparser has no positions for operators and
 //! keywords, so this module uses its tokens.
 
 use sqlparser::dialect::GenericDialect;

@@ -46,7 +46,7 @@ pub(super) struct PropertyViolation {
     pub(super) code: &'static Code,
     /// The step or the sink.
     pub(super) on: String,
-    /// Tells breaches with the same code and place apart.
+    /// Tells breaches with the same code and location apart.
     pub(super) rule: String,
     pub(super) message: String,
     pub(super) origin: Origin,
@@ -295,27 +295,27 @@ impl<'a> PropertyChecker<'a> {
             .iter()
             .enumerate()
             .filter(|(_, count)| count.rows > 0 && count.on_fail != OnFail::Warn);
-        let mut breaches: Vec<PropertyViolation> = broken
+        let mut violations: Vec<PropertyViolation> = broken
             .filter_map(|(index, count)| self.broken_rule(stage, index, count))
             .collect();
-        let quarantined = if breaches.is_empty() {
+        let quarantined = if violations.is_empty() {
             Vec::new()
         } else {
             captured.quarantined()
         };
-        for breach in breaches
+        for violation in violations
             .iter_mut()
-            .filter(|breach| breach.code.id != codes::BROKEN_PROMISE.id)
+            .filter(|violation| violation.code.id != codes::BROKEN_PROMISE.id)
         {
             let mut reasons = quarantined
                 .iter()
                 .filter(|row| row.stage == stage.name)
                 .flat_map(|row| row.rules.iter().zip(&row.errors));
-            if let Some((_, error)) = reasons.find(|(rule, _)| **rule == breach.rule) {
-                breach.message = format!("{}: {error}", breach.message);
+            if let Some((_, error)) = reasons.find(|(rule, _)| **rule == violation.rule) {
+                violation.message = format!("{}: {error}", violation.message);
             }
         }
-        breaches
+        violations
     }
 
     fn broken_rule(
@@ -428,7 +428,7 @@ impl<'a> PropertyChecker<'a> {
                 _ => stage.passed,
             })
         };
-        let mut breaches = Vec::new();
+        let mut violations = Vec::new();
         for assert in self
             .original
             .asserts
@@ -447,7 +447,7 @@ impl<'a> PropertyChecker<'a> {
                     .map(|stage| format!("; `{}` has {}", stage.name, plural(stage.passed, "row")))
                     .collect();
                 let message = format!("the assertion \"{title}\" is false{counts}");
-                breaches.push(PropertyViolation::new(
+                violations.push(PropertyViolation::new(
                     &codes::UNACCOUNTED,
                     "",
                     title,
@@ -456,7 +456,7 @@ impl<'a> PropertyChecker<'a> {
                 ));
             }
         }
-        Ok(breaches)
+        Ok(violations)
     }
 
     /// Keys with `keep_first` or `keep_last` follow the order of the rows on purpose.
@@ -530,7 +530,7 @@ impl<'a> PropertyChecker<'a> {
             inputs.before = Some(InitialRows::new(sink, empty));
             firsts.push((sink, capture(&self.pipeline, &inputs)?));
         }
-        let mut breaches = Vec::new();
+        let mut violations = Vec::new();
         for (sink, first) in &firsts {
             let mut inputs = inputs(self.sources, tables, usize::MAX)?;
             for (other, captured) in firsts.iter().filter(|(other, _)| other.name != sink.name) {
@@ -549,7 +549,7 @@ impl<'a> PropertyChecker<'a> {
                 "after a second run on the same input",
             );
             let first = ComparableOutput::of(first, sink);
-            let mut breach = PropertyViolation::unless_equal(
+            let mut violation = PropertyViolation::unless_equal(
                 &codes::SECOND_RUN_DIFFERS,
                 sink,
                 &second,
@@ -557,7 +557,7 @@ impl<'a> PropertyChecker<'a> {
                 when,
             );
             // A column may tell when its row was loaded. In a key, or in a table with a history, this adds rows in each run.
-            if breach.is_none() && reads_clock(self.original) {
+            if violation.is_none() && reads_clock(self.original) {
                 let later = with_clock(
                     &without_fail(self.original),
                     self.now + TimeDelta::seconds(1),
@@ -572,7 +572,7 @@ impl<'a> PropertyChecker<'a> {
                         "`{}` has more rows {when}, because `now()` has changed",
                         sink.name
                     );
-                    breach = Some(PropertyViolation::new(
+                    violation = Some(PropertyViolation::new(
                         &codes::SECOND_RUN_DIFFERS,
                         &sink.name,
                         "",
@@ -581,9 +581,9 @@ impl<'a> PropertyChecker<'a> {
                     ));
                 }
             }
-            breaches.extend(breach);
+            violations.extend(violation);
         }
-        Ok(breaches)
+        Ok(violations)
     }
 
     /// A sink that has a field unmasked may also show it in other ways. Masked columns are left out, because the compiler judges them.

@@ -135,35 +135,36 @@ pub(crate) fn check(
             }
         }
         for (property, result) in results {
-            let breaches = result.unwrap_or_else(|error| {
+            let violations = result.unwrap_or_else(|error| {
                 notes.insert(format!("a check was skipped: {error}"));
                 Vec::new()
             });
             // An invalid row that only causes a warning may break later rules, but must not make the run fail.
-            for breach in breaches
+            for violation in violations
                 .into_iter()
-                .filter(|breach| sample.is_valid || breach.code.id == codes::FAILS.id)
+                .filter(|violation| sample.is_valid || violation.code.id == codes::FAILS.id)
             {
-                add_violation(&mut found, breach, property, sample);
+                add_violation(&mut found, violation, property, sample);
             }
         }
     }
     let mut findings = Vec::new();
-    for (breach, property, sample) in &found {
+    for (violation, property, sample) in &found {
         let covers = |accept: &&Accept| {
-            accept.rule == breach.code.id && accept.on.as_ref().is_none_or(|on| *on == breach.on)
+            accept.rule == violation.code.id
+                && accept.on.as_ref().is_none_or(|on| *on == violation.on)
         };
         if let Some(accept) = intent.accepted.iter().find(covers) {
             notes.insert(format!(
                 "{} is accepted until {}: {}",
-                breach.code.id, accept.until, breach.message
+                violation.code.id, accept.until, violation.message
             ));
         } else if findings.len() < MAX_FINDINGS {
             findings.push(finding(
-                pipeline, &checker, &sources, breach, *property, sample,
+                pipeline, &checker, &sources, violation, *property, sample,
             ));
         } else {
-            notes.insert(format!("also {}: {}", breach.code.id, breach.message));
+            notes.insert(format!("also {}: {}", violation.code.id, violation.message));
         }
     }
     let unreached = checker
@@ -186,26 +187,26 @@ pub(crate) fn check(
 /// Records a violation unless a known one explains it. Of two alike, the smaller sample is kept.
 fn add_violation<'s>(
     found: &mut Vec<(PropertyViolation, PipelineProperty, &'s InputSample)>,
-    breach: PropertyViolation,
+    violation: PropertyViolation,
     property: PipelineProperty,
     sample: &'s InputSample,
 ) {
     // If no two runs agree, every comparison of this sink fails.
     let is_explained = |(known, cause, _): &(PropertyViolation, PipelineProperty, &InputSample)| {
-        known.is_like(&breach)
+        known.is_like(&violation)
             || *cause == PipelineProperty::Repeated
-                && known.on == breach.on
-                && breach.expected.is_some()
+                && known.on == violation.on
+                && violation.expected.is_some()
     };
     match found.iter_mut().find(|known| is_explained(known)) {
-        None => found.push((breach, property, sample)),
+        None => found.push((violation, property, sample)),
         // Fewer rows are shrunk sooner.
         Some(known)
-            if known.0.is_like(&breach)
+            if known.0.is_like(&violation)
                 && sample.is_valid
                 && size(&sample.tables) < size(&known.2.tables) =>
         {
-            *known = (breach, property, sample);
+            *known = (violation, property, sample);
         }
         Some(_) => {}
     }
@@ -224,21 +225,21 @@ fn finding(
     pipeline: &Pipeline,
     checker: &PropertyChecker<'_>,
     sources: &[SyntheticSource],
-    breach: &PropertyViolation,
+    violation: &PropertyViolation,
     property: PipelineProperty,
     sample: &InputSample,
 ) -> PropertyFinding {
-    let mut last = breach.clone();
+    let mut last = violation.clone();
     let tables = shrink::shrink(
         sources,
         &sample.tables,
         sample.is_valid,
-        &sql::names(pipeline, &breach.on),
+        &sql::names(pipeline, &violation.on),
         |tables: &[TestTable]| {
             let Some(tables) = shrink::filled(sources, tables) else {
                 return false;
             };
-            let breaches = match checker.run(&tables) {
+            let violations = match checker.run(&tables) {
                 Ok(first) if sample.is_valid && !is_valid(&first.record) => return false,
                 Ok(first) => checker.check(property, &tables, &first),
                 Err(error) => checker.failure(error).map(|found| {
@@ -247,10 +248,10 @@ fn finding(
                     if is_valid { found } else { Vec::new() }
                 }),
             };
-            breaches
+            violations
                 .unwrap_or_default()
                 .into_iter()
-                .find(|other| other.is_like(breach))
+                .find(|other| other.is_like(violation))
                 .map(|other| last = other)
                 .is_some()
         },

@@ -62,7 +62,7 @@ pub(super) fn samples(
     let mut mixer = SampleMixer {
         sources,
         hints: SqlHints::of(pipeline, &fields),
-        dice: SampleRng(settings.seed),
+        rng: SampleRng(settings.seed),
     };
     let (plain, mut violating) = generate(sources, settings)?;
     let mut samples = Vec::new();
@@ -377,7 +377,7 @@ fn neighbours(constant: &ResolvedToken, ty: &DataType) -> Vec<String> {
 struct SampleMixer<'a> {
     sources: &'a [SyntheticSource],
     hints: SqlHints,
-    dice: SampleRng,
+    rng: SampleRng,
 }
 
 impl SampleMixer<'_> {
@@ -438,16 +438,16 @@ impl SampleMixer<'_> {
                         *other != at && fields[*other].ty == field.ty && field.ty.is_ordered()
                     })
                     .collect();
-                let dice = &mut self.dice;
+                let rng = &mut self.rng;
                 let few: Vec<SampleCell> = (0..variety.unwrap_or(0))
-                    .filter_map(|_| dice.pick(&usual))
+                    .filter_map(|_| rng.pick(&usual))
                     .collect();
-                source.edit(table, at, |_, row| match dice.below(20) {
-                    0..8 if !own.is_empty() => dice.pick(&own),
-                    8..11 => dice.pick(&others),
+                source.edit(table, at, |_, row| match rng.below(20) {
+                    0..8 if !own.is_empty() => rng.pick(&own),
+                    8..11 => rng.pick(&others),
                     // A difference of two fields may be a divisor.
-                    11 => dice.pick(&alike).map(|other| row[other].clone()),
-                    _ => dice.pick(&few),
+                    11 => rng.pick(&alike).map(|other| row[other].clone()),
+                    _ => rng.pick(&few),
                 });
             }
         }
@@ -477,11 +477,11 @@ impl SampleMixer<'_> {
             let free: Vec<usize> = (0..fields.len())
                 .filter(|at| is_free(&fields[*at]))
                 .collect();
-            let dice = &mut self.dice;
+            let rng = &mut self.rng;
             let plan = |_| {
-                dice.pick(&free)
-                    .zip(dice.pick(&numbers))
-                    .zip(dice.pick(&[Some("0"), Some("1"), None]).flatten())
+                rng.pick(&free)
+                    .zip(rng.pick(&numbers))
+                    .zip(rng.pick(&[Some("0"), Some("1"), None]).flatten())
             };
             let plans: Vec<_> = (0..table.rows.len()).map(plan).collect();
             for &at in &free {
@@ -492,7 +492,7 @@ impl SampleMixer<'_> {
                     } else {
                         neutral.to_owned()
                     })),
-                    None => dice.pick(&bounds).map(Some),
+                    None => rng.pick(&bounds).map(Some),
                 });
             }
         }
@@ -501,7 +501,7 @@ impl SampleMixer<'_> {
 
     /// Gives most rows a partner in each source with which theirs is joined.
     fn join(&mut self, tables: &mut [TestTable]) {
-        let (sources, seed) = (self.sources, self.dice.below(usize::from(u16::MAX)) as u64);
+        let (sources, seed) = (self.sources, self.rng.below(usize::from(u16::MAX)) as u64);
         let with = |name: &String| {
             sources
                 .iter()
@@ -554,7 +554,7 @@ impl SampleMixer<'_> {
                             .cloned()
                     })
                 };
-                // The contract of the child may refuse the values of the parent.
+                // The contract of the child may reject the values of the parent.
                 if !refers(child) && copy(child, parent) <= FEW && !refers(parent) {
                     copy(parent, child);
                 }

@@ -17,7 +17,7 @@ const SHARED: u64 = 3;
 /// How many values the other fields use at least, if they have them.
 const VARIETY: u64 = 32;
 /// A rule over several fields changes a key only after this many attempts, so that identifiers usually keep their order.
-const PATIENCE: u64 = 8;
+const ATTEMPTS_BEFORE_SPARES: u64 = 8;
 
 /// Gives the rows different values of a field, or the field's share of different combinations.
 pub(super) struct DistinctValues {
@@ -110,7 +110,9 @@ impl DistinctValues {
             let first = cell.row / shared;
             digit = (digit + below(derive(self.stride, first), first + 1)) % self.values;
         }
-        match (cell.attempt.saturating_sub(PATIENCE) % (self.spare_sets + 1)).checked_sub(1) {
+        match (cell.attempt.saturating_sub(ATTEMPTS_BEFORE_SPARES) % (self.spare_sets + 1))
+            .checked_sub(1)
+        {
             None => digit + self.gaps.partition_point(|before| *before <= digit) as u64,
             Some(set) => {
                 self.end()

@@ -228,7 +228,7 @@ pub(super) fn sensitive_targets<'a>(
     found
 }
 
-/// The hashes of a value and of the texts inside of it. Case and outer spaces do not count, because a search ignores them too.
+/// The hashes of a value and of the texts inside it. Case and outer spaces do not count, because a search ignores them too.
 fn hashes(ty: &DataType, text: &str) -> impl Iterator<Item = u64> + use<> {
     let mut inner = Vec::new();
     if matches!(

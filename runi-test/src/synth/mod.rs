@@ -6,7 +6,7 @@
 //! ```text
 //! plan        chooses the values of each field: numbers, text, domain
 //! column      draws the values of one field; keys makes them unique, like makes them resemble real ones
-//! group       makes fields keep the rules that connect them, with the comparisons that facts and forms find
+//! group       makes fields satisfy the rules that connect them, with the comparisons that facts and forms find
 //! judge       lets the engine check each value, and draws again
 //! violations  breaks one rule at a time
 //! problems    explains why there are no rows
@@ -94,7 +94,7 @@ impl Options {
 
 #[derive(Debug, thiserror::Error)]
 pub enum SynthError {
-    /// The contract allows no such rows. `Workspace::resolve` finds the places.
+    /// The contract allows no such rows. `Workspace::resolve` finds the locations.
     #[error("{}", .0.message)]
     Contract(Box<Diagnostic>),
     #[error(transparent)]

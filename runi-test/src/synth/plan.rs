@@ -432,7 +432,7 @@ fn texts(
         }
     }
     let (at, _) = best.ok_or_else(|| column.stuck(0))?;
-    // Only a rule gives a text boundaries. Many readers of CSV take an empty text for null.
+    // Only a rule gives a text boundaries. Many CSV readers take an empty text for null.
     let is_bounded = field.rules.length.is_some() || field.rules.matches.is_some();
     let mut found: Vec<String> = ways
         .iter()

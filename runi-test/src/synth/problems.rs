@@ -171,7 +171,7 @@ pub(super) fn contradiction(
             Err(GenerationFailure::Stuck { .. })
         )
     };
-    // Null keeps nearly every rule, so `@required` would be a part of each answer.
+    // Null satisfies nearly every rule, so `@required` would be a part of each answer.
     let (required, others): (Vec<_>, Vec<_>) = RuleRef::all(&contract)
         .into_iter()
         .partition(|rule| matches!(rule, RuleRef::OfField("required", _)));
@@ -227,12 +227,14 @@ fn contradiction_message(name: &str, fields: &[String], needed: &[&RuleRef]) -> 
     let mut names: Vec<String> = needed.iter().map(|rule| rule.shown()).collect();
     match names.pop() {
         Some(last) if names.len() == 1 => format!(
-            "no row of `{name}` was found that keeps both {} and {last}",
+            "no row of `{name}` was found that satisfies both {} and {last}",
             names.concat()
         ),
-        Some(last) if names.is_empty() => format!("no row of `{name}` was found that keeps {last}"),
+        Some(last) if names.is_empty() => {
+            format!("no row of `{name}` was found that satisfies {last}")
+        }
         Some(last) => format!(
-            "no row of `{name}` was found that keeps {} and {last}",
+            "no row of `{name}` was found that satisfies {} and {last}",
             names.join(", ")
         ),
         None => format!(
@@ -335,7 +337,7 @@ pub(super) fn too_long(
             place(entry, &format!("field/{field}/@{tag}")),
             message,
         )
-        .with_help("allow shorter texts"),
+        .with_help("allow shorter strings"),
     )
 }
 

@@ -19,7 +19,7 @@ pub struct Inputs {
 }
 
 impl Inputs {
-    /// Adds the places of a checked workspace, and the `data` of its tests. Earlier ones stay, because an error can hide a scenario.
+    /// Adds the locations of a checked workspace, and the `data` of its tests. Earlier ones stay, because an error can hide a scenario.
     pub fn extend<'a>(&mut self, workspace: &Workspace, data: impl Iterator<Item = &'a str>) {
         data.for_each(|path| self.read.add(workspace, path));
         // A plugin may name a file that is not built yet.
@@ -42,10 +42,10 @@ impl Inputs {
             .environment()
             .outputs
             .iter()
-            .for_each(|place| self.written.add(workspace, place));
+            .for_each(|location| self.written.add(workspace, location));
     }
 
-    /// Adds another place that runs write to.
+    /// Adds another location that runs write to.
     pub fn add_output(&mut self, workspace: &Workspace, path: &str) {
         self.written.add(workspace, path);
     }

@@ -35,7 +35,7 @@ impl DataFusionScope<'_> {
     }
 
     pub(super) fn call(&self, name: &str, args: &[Scalar], ty: &DataType) -> EmitResult<String> {
-        let refused = || {
+        let rejected = || {
             Unsupported::new(format!(
                 "the call `{name}({})`",
                 args.iter()
@@ -75,7 +75,7 @@ impl DataFusionScope<'_> {
                     .first()
                     .map_or(Some("0"), constant)
                     .filter(|places| places.parse::<i32>().is_ok())
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 let sql = format!(
                     "round({}, {})",
                     bare(&self.scalar(value)?),
@@ -87,7 +87,7 @@ impl DataFusionScope<'_> {
             ("date_trunc", [period, value]) if is_time(&value.ty) => {
                 constant(period)
                     .filter(|period| PERIODS.contains(&period.to_lowercase().as_str()))
-                    .ok_or_else(refused)?;
+                    .ok_or_else(rejected)?;
                 plain(name)?
             }
             ("now", []) => typed("now()", ty)?,
@@ -98,7 +98,7 @@ impl DataFusionScope<'_> {
             {
                 plain(name)?
             }
-            _ => return Err(refused()),
+            _ => return Err(rejected()),
         })
     }
 
@@ -112,7 +112,7 @@ impl DataFusionScope<'_> {
 
     pub(super) fn aggregate(&self, call: &Aggregate, ty: &DataType) -> EmitResult<String> {
         let name = call.name.as_str();
-        let refused = || Unsupported::new(format!("this call of `{name}`"));
+        let rejected = || Unsupported::new(format!("this call of `{name}`"));
         let order = if call.order.is_empty() {
             String::new()
         } else {
@@ -182,7 +182,7 @@ impl DataFusionScope<'_> {
                     &of(&format!("cast({} as decimal(76, {scale}))", value(only)?)),
                     ty,
                 ),
-                _ => Err(refused()),
+                _ => Err(rejected()),
             },
             ("string_agg", [only, separator])
                 if call.over.is_none() && constant(separator).is_some() =>
@@ -201,7 +201,7 @@ impl DataFusionScope<'_> {
                 | "lead",
                 _,
             ) if call.over.is_some() => Ok(of(&self.list(&call.args, Self::scalar)?)),
-            _ => Err(refused()),
+            _ => Err(rejected()),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Writes typed expressions as SQL for DataFusion with the corrections of `template/support/sql.rs`. Everything that is not listed is refused.
+//! Writes typed expressions as SQL for DataFusion with the corrections of `template/support/sql.rs`. Everything that is not listed is rejected.
 //!
 //! Each result can be an operand: operators come with their parentheses.
 
@@ -186,7 +186,7 @@ impl DataFusionScope<'_> {
             // DataFusion only knows whether a row was found, and not whether the result is null.
             ScalarKind::Exists(_) | ScalarKind::In(..) => {
                 return Err(Unsupported::new(
-                    "`exists` or `in (select …)` in this place",
+                    "`exists` or `in (select …)` in this position",
                 ));
             }
         };

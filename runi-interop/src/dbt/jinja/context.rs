@@ -328,8 +328,8 @@ impl JinjaGlobals {
         });
         result.map_err(|failure| {
             if let Some(line) = failure.line().filter(|_| !found.file.is_empty()) {
-                let place = format!("`{name}`, {}:{}", found.file, found.line + line);
-                lock(&self.session.run).failed_in.get_or_insert(place);
+                let location = format!("`{name}`, {}:{}", found.file, found.line + line);
+                lock(&self.session.run).failed_in.get_or_insert(location);
             }
             // A new error gets the line of the call.
             failure.detail().map_or_else(

@@ -77,7 +77,7 @@ impl JinjaRenderer {
         });
         let mut environment = Environment::new();
         environment.set_fuel(Some(FUEL));
-        // A name of dbt that is unknown here must not vanish from the SQL.
+        // A dbt name that is unknown here must not vanish from the SQL.
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
         environment.set_auto_escape_callback(|_| AutoEscape::None);
         environment
@@ -98,7 +98,7 @@ impl JinjaRenderer {
         lock(&self.session.schemas).insert(resource, schema);
     }
 
-    /// Whether the project replaces a macro of dbt.
+    /// Whether the project replaces a dbt macro.
     pub(super) fn is_overridden(&self, name: &str) -> bool {
         let library = &self.session.library;
         library.find(&library.project, name).is_some()
@@ -108,7 +108,7 @@ impl JinjaRenderer {
     pub(super) fn render(
         &self,
         this: usize,
-        place: &ProjectLocation,
+        location: &ProjectLocation,
         template: &str,
     ) -> (Result<String, ImportRejection>, TemplateEffects) {
         *lock(&self.session.run) = RenderState {
@@ -145,10 +145,10 @@ impl JinjaRenderer {
             };
             let inside = run
                 .failed_in
-                .map(|place| format!(" (in {place})"))
+                .map(|location| format!(" (in {location})"))
                 .unwrap_or_default();
             ImportRejection::new(
-                &place.below(error.line().unwrap_or(1).saturating_sub(1)),
+                &location.below(error.line().unwrap_or(1).saturating_sub(1)),
                 reason + &inside,
             )
         });

@@ -44,7 +44,7 @@ pub(super) fn operand(expr: &Expr) -> String {
     }
 }
 
-/// The expression without the brackets around it, for places that need none.
+/// The expression without the brackets around it, for locations that need none.
 pub(super) fn bare(expr: &Expr) -> String {
     let sql = match expr {
         Expr::Nested(inner) => return bare(inner),
@@ -505,7 +505,7 @@ impl ExpressionRewriter<'_, '_> {
                 };
                 if text_of(expr).map_or_else(|| self.type_of(expr) == DataType::String, has_offset)
                 {
-                    self.remark(&name, "the cast converts a text with an offset such as `+02:00` to UTC; the warehouse ignores the offset");
+                    self.remark(&name, "the cast converts a string with an offset such as `+02:00` to UTC; the warehouse ignores the offset");
                 }
             }
             DataType::Timestamp { zone: Some(_), .. } => {

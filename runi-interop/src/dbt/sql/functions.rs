@@ -171,7 +171,7 @@ impl ExpressionRewriter<'_, '_> {
                 round_to_even(value)
             }
             ("dbt_md5", [text]) => format!("md5({text})"),
-            // `md5` of BigQuery returns bytes, and Runi's returns what `to_hex` makes of them.
+            // BigQuery's `md5` returns bytes, and Runi's returns what `to_hex` makes of them.
             ("to_hex", [hash])
                 if self.dialect == Dialect::BigQuery && hash.to_string().starts_with("md5(") =>
             {

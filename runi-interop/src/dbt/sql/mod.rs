@@ -101,7 +101,7 @@ pub(super) fn translate(
         .any(|line| !line.trim_start().starts_with("--") && line.contains(&format!("{RELATIONS}.")))
     {
         let reason =
-            format!("a text contains the name of a table, which is now `{RELATIONS}.NAME`");
+            format!("a string contains the name of a table, which is now `{RELATIONS}.NAME`");
         translator.remarks.push(TranslationNote::new("'{{", reason));
     }
     let schema = columns(&sql, &translator.views()).map_err(|error| {
@@ -121,7 +121,7 @@ pub(super) fn translate(
             .unwrap_or_default();
         TranslationNote::new(
             near.unwrap_or_default(),
-            format!("Runi's SQL refuses it: {}{help}", error.message),
+            format!("Runi's SQL rejects it: {}{help}", error.message),
         )
     })?;
     Ok(TranslatedQuery {

@@ -1,4 +1,4 @@
-//! Converts the JSON defaults of Avro to the defaults of contracts.
+//! Converts the Avro JSON defaults to the defaults of contracts.
 
 use runi_model::scalar::Date;
 use runi_model::sql::literal;

@@ -1,4 +1,4 @@
-//! Converts named types to contracts and checks them with the compiler. Errors are reported at the matching place in the source.
+//! Converts named types to contracts and checks them with the compiler. Errors are reported at the matching location in the source.
 
 use super::annotations::{self, AnnotationKind, CodeAnnotation, tag_name};
 use super::columns::AnnotatedColumn;

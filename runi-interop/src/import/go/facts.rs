@@ -1,4 +1,4 @@
-//! What a package says about its types outside of their declarations: constants and marshal methods.
+//! What a package says about its types outside their declarations: constants and marshal methods.
 
 use crate::import::code::{DeclKind, SourceDeclarations, SourceType, replace_serialized_type};
 use runi_model::types::DataType;

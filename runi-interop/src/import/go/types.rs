@@ -1,4 +1,4 @@
-//! The types of Go and of popular packages.
+//! Go types and of popular packages.
 
 use super::GoReader;
 use crate::import::MAX_DEPTH;

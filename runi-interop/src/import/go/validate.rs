@@ -174,7 +174,7 @@ fn convert(
         "startswith" if !value.is_empty() => pattern(&format!("(?s){}.*", regex::escape(value))),
         "endswith" if !value.is_empty() => pattern(&format!("(?s).*{}", regex::escape(value))),
         "contains" if !value.is_empty() => pattern(&format!("(?s).*{}.*", regex::escape(value))),
-        "startswith" | "endswith" | "contains" => invalid_argument("expected a text"),
+        "startswith" | "endswith" | "contains" => invalid_argument("expected a string"),
         _ if OTHER_VALIDATORS.contains(&word) => loss("contracts have no such rule"),
         _ => {
             let known: Vec<&str> = FORMATS

@@ -99,7 +99,7 @@ fn loss(key: &str) -> String {
 
 /// Checks that the kind and version of the document are supported.
 fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result<(), ImportError> {
-    let refuse = |node: Option<&DocumentNode>, message: String| {
+    let reject = |node: Option<&DocumentNode>, message: String| {
         let line = node.map(|node| node.line).filter(|line| *line > 0);
         Err(ImportError::unreadable(FORMAT, message, line))
     };
@@ -108,17 +108,17 @@ fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result
         .filter(|kind| kind.text() != Some("DataContract"))
     {
         let found = kind.scalar().unwrap_or_else(|| kind.describe().to_owned());
-        return refuse(
+        return reject(
             Some(kind),
             format!("`kind` must be `DataContract`, not `{found}`"),
         );
     }
     if document.has("dataContractSpecification") {
         let message = "this is a Data Contract Specification, the predecessor of ODCS; convert it with `datacontract export`";
-        return refuse(None, message.to_owned());
+        return reject(None, message.to_owned());
     }
     let Some(node) = document.node("apiVersion") else {
-        return refuse(
+        return reject(
             None,
             "`apiVersion` is missing, so this is not an ODCS document".to_owned(),
         );
@@ -129,7 +129,7 @@ fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result
         .unwrap_or(&written)
         .strip_prefix("3.")
     else {
-        return refuse(
+        return reject(
             Some(node),
             format!("`apiVersion` is `{written}`, but only versions 3.0 to 3.2 are supported"),
         );

@@ -166,7 +166,7 @@ fn timestamp(foreign: Option<DataType>, zoned: Option<&str>, zone: Option<String
         ),
     };
     let ty = DataType::Timestamp { unit: UNIT, zone };
-    // An unknown time zone would make the contract invalid. UTC is the default of ODCS.
+    // An unknown time zone would make the contract invalid. UTC is the ODCS default.
     if runi_lang::lower::parse_type(&text::data_type(&ty)).is_some() {
         ty
     } else {

@@ -1,4 +1,4 @@
-//! Converts a property of ODCS to a field.
+//! Converts an ODCS property to a field.
 
 use super::document::SharedProperties;
 use super::{PREFIX, check, own_parts, physical};

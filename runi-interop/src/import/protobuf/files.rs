@@ -67,15 +67,15 @@ impl FileResolver for ProtoFileResolver {
             if !inside || !path.is_file() {
                 continue;
             }
-            let refuse = |message: String| Error::new(io::Error::other(message));
+            let reject = |message: String| Error::new(io::Error::other(message));
             if path.metadata().map_err(Error::new)?.len() > MAX_SCHEMA_BYTES as u64 {
-                return Err(refuse(format!(
+                return Err(reject(format!(
                     "the imported file `{name}` has more than 16 MiB"
                 )));
             }
             let text = std::fs::read_to_string(&path).map_err(Error::new)?;
             check_nesting(&text)
-                .map_err(|error| refuse(format!("in the imported file `{name}`: {error}")))?;
+                .map_err(|error| reject(format!("in the imported file `{name}`: {error}")))?;
             return File::from_source(name, &text);
         }
         Err(Error::file_not_found(name))

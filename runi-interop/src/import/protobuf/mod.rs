@@ -387,8 +387,8 @@ impl ProtobufReader {
             .iter()
             .position(|(number, name)| *number == 0 && name.ends_with("_UNSPECIFIED"));
         let unspecified = unspecified.filter(|_| values.len() > 1);
-        if let Some(place) = unspecified {
-            let (_, name) = values.remove(place);
+        if let Some(index) = unspecified {
+            let (_, name) = values.remove(index);
             self.add_loss(
                 at,
                 format!("`{name}` means that the value is missing; the field can be null instead"),

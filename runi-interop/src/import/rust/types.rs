@@ -1,4 +1,4 @@
-//! The types of Rust and of popular crates.
+//! Rust types and of popular crates.
 
 use super::RustReader;
 use crate::import::code::SourceType::{self, Known, WithFormat};

@@ -13,7 +13,7 @@ fn is_value(key: &str) -> bool {
     key.contains('@') || key.starts_with(|first: char| first.is_ascii_digit() || first == '+')
 }
 
-/// The types of all values at one place in nested JSON.
+/// The types of all values at one position in nested JSON.
 #[derive(Debug, Default)]
 pub(super) struct JsonShape {
     texts: bool,

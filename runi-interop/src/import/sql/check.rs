@@ -269,12 +269,12 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
     } else {
         field.ty.is_ordered()
     };
-    let place = if length {
+    let slot = if length {
         &mut field.rules.length
     } else {
         &mut field.rules.range
     };
-    let mut range = place.clone().unwrap_or_else(|| ValueRange {
+    let mut range = slot.clone().unwrap_or_else(|| ValueRange {
         exclusive,
         ..ValueRange::default()
     });
@@ -292,6 +292,6 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
         }
         *side = Some(bound.value);
     }
-    *place = Some(range);
+    *slot = Some(range);
     true
 }

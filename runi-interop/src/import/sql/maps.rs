@@ -1,4 +1,4 @@
-//! Supports `MAP(key, value)` of DuckDB, which `sqlparser` cannot parse: it is rewritten to a struct with two special field names.
+//! Supports DuckDB's `MAP(key, value)`, which `sqlparser` cannot parse: it is rewritten to a struct with two special field names.
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 

@@ -156,15 +156,15 @@ fn quote_column_names(tokens: &mut [TokenWithSpan]) {
         .filter(is_visible)
         .map(|(at, _)| at)
         .collect();
-    for (place, at) in words.iter().enumerate().skip(1) {
+    for (index, at) in words.iter().enumerate().skip(1) {
         let token = |offset: usize| {
             words
-                .get(place + offset)
+                .get(index + offset)
                 .and_then(|at| tokens.get(*at))
                 .map(|token| &token.token)
         };
         let before = words
-            .get(place - 1)
+            .get(index - 1)
             .and_then(|at| tokens.get(*at))
             .map(|token| &token.token);
         let starts_item = matches!(before, Some(Token::LParen | Token::Comma));

@@ -109,7 +109,7 @@ impl SqlTypeMapper {
             }
             Sql::Int(_) | Sql::Integer(_) | Sql::Int4(_) | Sql::Int32 | Sql::MediumInt(_) => {
                 match self.dialect {
-                    // An integer of SQLite has 64 bits, whatever it is called.
+                    // An SQLite integer has 64 bits, whatever it is called.
                     DdlDialect::Sqlite if matches!(sql, Sql::Integer(_)) => {
                         ColumnType::of(DataType::Int64)
                     }

@@ -84,16 +84,16 @@ pub(crate) fn differences(original: &Contract, back: &Contract) -> Vec<String> {
         );
         out
     };
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     if head(original) != head(back) {
-        places.push(original.name.clone());
+        locations.push(original.name.clone());
     }
     for (at, field) in original.fields.iter().enumerate() {
         if back.fields.get(at) != Some(field) {
-            places.push(format!("{}.{}", original.name, field.name));
+            locations.push(format!("{}.{}", original.name, field.name));
         }
     }
-    places
+    locations
 }
 
 /// Checks that every difference has a loss at its place.

@@ -1,4 +1,4 @@
-//! The arguments for tables of MySQL, SQLite, DuckDB and Snowflake.
+//! The arguments for tables in MySQL, SQLite, DuckDB and Snowflake.
 
 use super::arguments::EndpointArguments;
 use super::{EndpointArgument, SinkMode};

@@ -9,7 +9,7 @@ use runi_model::ir::{Format, Location, PLUGIN, Plugin, PluginType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The place that `path=` means for a connector.
+/// The location that `path=` means for a connector.
 pub(super) fn address(connector: &str, path: &str) -> String {
     format!("{PLUGIN}://{connector}/{path}")
 }
@@ -52,7 +52,7 @@ impl<'a> EndpointArguments<'_, 'a> {
             );
             return None;
         }
-        self.refuse_what_needs_more(declared, &ty);
+        self.reject_unsupported(declared, &ty);
         let given = |names: &[String]| -> Vec<(String, EndpointArgument)> {
             names
                 .iter()
@@ -87,7 +87,7 @@ impl<'a> EndpointArguments<'_, 'a> {
         Some(Location::new(path, Format::Plugin(used)))
     }
 
-    /// The path becomes part of a local one if an environment has a place of its own for outputs.
+    /// The path becomes part of a local one if an environment has a location of its own for outputs.
     fn connector_path(&mut self) -> Option<String> {
         let path = self.required(
             "path",
@@ -111,7 +111,7 @@ impl<'a> EndpointArguments<'_, 'a> {
     }
 
     /// A plugin only converts rows or passes them on. It does not keep positions, and cannot change rows later.
-    fn refuse_what_needs_more(&mut self, declared: &DeclaredType, ty: &EndpointArgument) {
+    fn reject_unsupported(&mut self, declared: &DeclaredType, ty: &EndpointArgument) {
         let (names, help): (&[&str], _) = match self.kind {
             EndpointKind::Source if declared.is_connector => (
                 &["stream", "since"],

@@ -306,7 +306,7 @@ impl EndpointArguments<'_, '_> {
     }
 }
 
-/// The name of an encoding in a [`Shape`]. It also accepts the spellings of Python, such as `latin-1` and `utf_16_le`.
+/// The name of an encoding in a [`Shape`]. It also accepts Python's spellings, such as `latin-1` and `utf_16_le`.
 fn encoding(label: &str) -> Option<Option<String>> {
     let dashed = label.to_ascii_lowercase().replace('_', "-");
     let bare = dashed.replace('-', "");

@@ -3,7 +3,7 @@
 use super::Parser;
 use crate::syntax::FileKind;
 use crate::syntax::kind::SyntaxKind;
-use crate::syntax::tags::{TagPosition, places_of};
+use crate::syntax::tags::{TagPosition, positions_of};
 use rowan::TextRange;
 use runi_model::diagnostics::syntax as codes;
 use runi_model::types::NAMES;
@@ -205,7 +205,8 @@ impl Parser<'_> {
     /// `name type @tag … "description"`.
     fn field(&mut self) {
         let word = self.next().map_or("", |token| self.token_text(token));
-        let is_tag = places_of(word).is_some_and(|places| places.contains(&TagPosition::Contract));
+        let is_tag =
+            positions_of(word).is_some_and(|positions| positions.contains(&TagPosition::Contract));
         if is_tag
             && (self.is_second_here(SyntaxKind::LParen)
                 || self.is_second_here(SyntaxKind::DoubleQuoted))

@@ -229,7 +229,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// An empty range after the last token that is not trivia: the place where something is missing.
+    /// An empty range after the last token that is not trivia: the location where something is missing.
     fn gap(&self) -> TextRange {
         TextRange::empty(self.previous().map_or(TextSize::new(0), |token| {
             TextSize::new(token.start + token.len)

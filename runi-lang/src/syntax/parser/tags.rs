@@ -56,13 +56,13 @@ impl Parser<'_> {
             .map_or("", |token| self.token_text(token))
             .get(1..)
             .unwrap_or_default();
-        let places: &[TagPosition] = match parent {
+        let positions: &[TagPosition] = match parent {
             SyntaxKind::Scenario => &[TagPosition::Scenario, TagPosition::Step],
             SyntaxKind::StepDef => &[TagPosition::Step],
             SyntaxKind::Contract => &[TagPosition::Contract],
             _ => &[],
         };
-        let form = form_of(name).or_else(|| nearest_tag(name, places).and_then(form_of));
+        let form = form_of(name).or_else(|| nearest_tag(name, positions).and_then(form_of));
         self.bump();
         let is_touching = self
             .tokens

@@ -1,4 +1,4 @@
-//! A connection to the brokers of Kafka, and to their schema registry.
+//! A connection to the Kafka brokers, and to their schema registry.
 
 use super::Connection;
 use super::read::read_reference;

@@ -173,7 +173,7 @@ pub struct EndpointOverride {
     pub args: BTreeMap<String, String>,
 }
 
-/// The place of a secret, never the secret itself.
+/// The location of a secret, never the secret itself.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SecretSource {

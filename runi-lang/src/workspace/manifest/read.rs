@@ -1,6 +1,6 @@
 //! Reads `Runi.toml`.
 //!
-//! Reading never fails. Each problem becomes a diagnostic with its exact place, and the rest is still used, so that a typo in `[env.prod]`
+//! Reading never fails. Each problem becomes a diagnostic with its exact location, and the rest is still used, so that a typo in `[env.prod]`
 //! does not hide the problems of a feature.
 
 use super::{EDITIONS, EndpointOverride, Environment, LintLevel, Manifest, SecretSource};
@@ -94,7 +94,7 @@ fn read_workspace(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mu
     if let Some(name) = reader.parsed(
         table,
         "name",
-        "a text on one line, with a letter or a digit",
+        "a single-line string with a letter or a digit",
         name,
     ) {
         manifest.name = name;

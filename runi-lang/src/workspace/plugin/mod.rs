@@ -270,7 +270,7 @@ fn read(
     })
 }
 
-/// The functions and steps that these texts of SQL may call: those whose name comes before a `(`.
+/// The functions and steps that these SQL fragments may call: those whose name comes before a `(`.
 #[must_use]
 pub fn called_in<'t>(plugins: &[Installed], texts: impl Iterator<Item = &'t str>) -> Bindings {
     if plugins.is_empty() {

@@ -3,7 +3,7 @@
 family! {
     'R' "Delivery", group: Delivery, scope: Policy;
 
-    /// The scenario writes to one more place, which has no consumers yet. Sensitive columns that reach it are reported separately,
+    /// The scenario writes to one more location, which has no consumers yet. Sensitive columns that reach it are reported separately,
     /// and if the sink has a condition, the other sinks of its switch get other rows.
     R001 "sink-added": Compatible, Compatible, "a sink was added";
 
@@ -13,9 +13,9 @@ family! {
         level: Warn,
         other_tools: "dbt reports a removed model when it was contracted.";
 
-    /// Consumers of the old place find outdated data there, without an error. Write to both places for a while, or move the
+    /// Consumers of the old location find outdated data there, without an error. Write to both locations for a while, or move the
     /// consumers in the same change; those in this workspace are listed.
-    R003 "sink-moved": Breaking, Compatible, "a sink is written to another place",
+    R003 "sink-moved": Breaking, Compatible, "a sink is written to another location",
         level: Warn;
 
     /// Consumers of the old format cannot read the new one, and some formats contain less information than others: CSV has no
@@ -29,7 +29,7 @@ family! {
     R005 "route-changed": Review, Compatible, "the condition of a sink was added, removed or changed";
 
     /// Consumers expect the rows of one contract and get those of another, with other columns, types, rules or masks. Compare the
-    /// two contracts, and tell the consumers of that place.
+    /// two contracts, and tell the consumers of that location.
     R006 "sink-contract-exchanged": Breaking, Compatible, "a sink has another contract, or no longer has one",
         level: Warn,
         when "the sink had no contract": Review, Compatible;

@@ -45,7 +45,7 @@ family! {
     /// with `@enum_policy(on_fail=warn)`, which counts such rows and keeps them.
     E006 "text-closed-to-enum": Compatible, Breaking, "a `string` became an enum",
         when "the enum allows other values": Compatible, Compatible,
-        other_tools: "Avro refuses it both ways; datacontract-cli: a tightened constraint, breaking for producers.";
+        other_tools: "Avro rejects it both ways; datacontract-cli: a tightened constraint, breaking for producers.";
 
     /// Values are text and sort as text, so their order in the contract has no effect. Formats that store values as numbers, such
     /// as Protobuf or a hand-written Arrow dictionary, take the numbers from elsewhere: if you export to one, check that the

@@ -19,7 +19,7 @@ family! {
     /// break the new contract. Consumers are not affected. Add the field as optional, let every producer fill it, then make it
     /// required (`N001`). `runi diff --with-data` shows whether that is safe.
     F002 "required-field-added": Compatible, Breaking, "a required field without a default was added",
-        other_tools: "Avro and Confluent BACKWARD refuse it; Iceberg refuses it; buf: MESSAGE_SAME_REQUIRED_FIELDS (proto2); \
+        other_tools: "Avro and Confluent BACKWARD reject it; Iceberg rejects it; buf: MESSAGE_SAME_REQUIRED_FIELDS (proto2); \
             datacontract-cli: breaking for producers.";
 
     /// A query that names the column fails, even if the column was null in every row. Producers may keep sending it: the column is
@@ -30,7 +30,7 @@ family! {
         when "the removed field had a default": Review, Compatible,
         when "it had a default, and the contract says `@drift(extra=fail)`": Review, Breaking,
         when "the contract says `@drift(extra=fail)`, so a source that still sends it stops the run": Breaking, Breaking,
-        other_tools: "buf: FIELD_NO_DELETE refuses it even if the field is optional; dbt refuses it in a contracted model; \
+        other_tools: "buf: FIELD_NO_DELETE rejects it even if the field is optional; dbt rejects it in a contracted model; \
             datacontract-cli: breaking for consumers. Avro and Confluent FORWARD accept it only when the field has a default.";
 
     /// Consumers relied on a value in every row, and now the column is gone. Producers may keep sending it, unless the contract
@@ -86,7 +86,7 @@ family! {
     /// reservation: it has no effect on runs.
     F010 "reservation-removed": Review, Review, "a `@reserved` name is no longer reserved",
         bump: Patch,
-        other_tools: "buf: RESERVED_MESSAGE_NO_DELETE refuses it.";
+        other_tools: "buf: RESERVED_MESSAGE_NO_DELETE rejects it.";
 
     /// Nothing changes today. Consumers learn that the field will be removed, and when. After the date in `until=`, the removal
     /// (`F003`, `F004`, `X001`) is allowed. Until then, or without `until=`, it breaks consumers.

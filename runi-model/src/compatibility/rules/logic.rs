@@ -51,7 +51,7 @@ family! {
     W009 "select-changed": Review, Compatible, "the `select` of a step changed",
         other_tools: "SQLMesh compares the syntax trees of queries and grades all but added columns as breaking.";
 
-    /// The rows come from another place, or the same bytes are read differently, for example with another delimiter or another word
+    /// The rows come from another location, or the same bytes are read differently, for example with another delimiter or another word
     /// for null. The contract still applies to every row, so types and rules stay the same, but the data may be about something
     /// else.
     W010 "source-moved": Review, Review, "the path, the format or an option of a source changed";
@@ -73,7 +73,7 @@ family! {
     /// the old intervals, and gets those of the new ones too.
     W014 "window-changed": Review, Compatible, "`@window` or `@interval` was added, removed or changed";
 
-    /// The step is still in the same place, but it is computed from the rows of another step or source, because its `from=` changed
+    /// The step is still in the same location, but it is computed from the rows of another step or source, because its `from=` changed
     /// or because another source is now the first one.
     W015 "input-changed": Review, Compatible, "a step reads another source or step";
 

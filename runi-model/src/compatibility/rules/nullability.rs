@@ -8,7 +8,7 @@ family! {
     /// alone. Fill in the old rows first; with `@required(on_fail=warn)`, rows without a value are counted but not quarantined.
     N001 "field-became-required": Compatible, Breaking, "an optional field became required",
         when "the rule has `on_fail=warn`": Compatible, Compatible,
-        other_tools: "Confluent BACKWARD, Iceberg and dbt refuse it; datacontract-cli: breaking for producers; the `odcs` crate calls only \
+        other_tools: "Confluent BACKWARD, Iceberg and dbt reject it; datacontract-cli: breaking for producers; the `odcs` crate calls only \
             this direction breaking.";
 
     /// Consumers could rely on a value in every row. Now the field can be null: inner joins lose rows, sums become null, and code
@@ -16,6 +16,6 @@ family! {
     /// quarantine, or add an optional field beside it.
     N002 "field-became-optional": Breaking, Compatible, "a required field became optional",
         when "the old rule had `on_fail=warn`": Compatible, Compatible,
-        other_tools: "datacontract-cli `required-changed`: breaking for consumers, as here; Confluent FORWARD refuses it. Iceberg allows \
+        other_tools: "datacontract-cli `required-changed`: breaking for consumers, as here; Confluent FORWARD rejects it. Iceberg allows \
             it and the `odcs` crate calls it additive: both look at producers only.";
 }

@@ -1,4 +1,4 @@
-//! Sensitive values that reach new places, found in the plans of both versions.
+//! Sensitive values that reach new locations, found in the plans of both versions.
 
 family! {
     'M' "Privacy of outputs", group: Governance, scope: Policy;
@@ -20,7 +20,7 @@ family! {
     M003 "masked-label-reaches-sink": Review, Compatible, "a sensitive column now reaches a sink with a mask";
 
     /// The quarantine masks sensitive cells, but it contains whole rows with their positions in the source, and keeps them as long
-    /// as its files exist. Check who may read that place.
+    /// as its files exist. Check who may read that location.
     M004 "label-reaches-quarantine": Review, Compatible, "rows with a sensitive column now reach a quarantine sink";
 
     /// The herd lets the quarantine keep rows as they were read, without any mask. It contains every sensitive value of every

@@ -8,8 +8,8 @@ family! {
     /// Parquet readers and DataFusion, keep working. If you know all consumers, accept the change; otherwise add a second field
     /// with the wider type and deprecate this one.
     T001 "number-widened": Widening, Compatible, "an integer or float type became wider",
-        other_tools: "Avro and Confluent BACKWARD accept the promotion, FORWARD refuses it; Iceberg and Delta 4 widen in place; buf: \
-            FIELD_SAME_TYPE, or WIRE_JSON, refuses; datacontract-cli: breaking on both sides.";
+        other_tools: "Avro and Confluent BACKWARD accept the promotion, FORWARD rejects it; Iceberg and Delta 4 widen in place; buf: \
+            FIELD_SAME_TYPE, or WIRE_JSON, rejects; datacontract-cli: breaking on both sides.";
 
     /// Consumers that expect whole numbers now get fractions: sums, joins and formatted output change. Old values fit, but a float
     /// holds whole numbers exactly only up to 2^24 (`float32`) or 2^53 (`float64`); beyond that, different keys become equal.
@@ -17,7 +17,7 @@ family! {
     T002 "integer-to-fraction": Widening, Compatible, "an integer type became a float or decimal that holds its values",
         when "the float cannot hold every value of the integer exactly": Widening, Review,
         other_tools: "Avro promotes int and long to float and double, precision or not; Delta 4 only int to double and decimal; Iceberg \
-            refuses; buf and datacontract-cli: breaking.";
+            rejects; buf and datacontract-cli: breaking.";
 
     /// Every old value fits. Consumers with a fixed precision, such as a table column or a struct in generated code, get values
     /// that are too long for them; consumers that take the precision from the file keep working. A larger scale also changes how
@@ -31,7 +31,7 @@ family! {
     /// depend on the exact type. If no value needs the larger type, keep it and limit the values with a `@range`.
     T004 "number-narrowed": Widening, Breaking, "a number type became narrower",
         when "neither type holds all values of the other": Breaking, Breaking,
-        other_tools: "Avro and Confluent: BACKWARD refuses, FORWARD accepts (the promotion read backwards); Iceberg and Delta refuse; buf: \
+        other_tools: "Avro and Confluent: BACKWARD rejects, FORWARD accepts (the promotion read backwards); Iceberg and Delta reject; buf: \
             FIELD_SAME_TYPE; datacontract-cli: breaking on both sides.";
 
     /// The bytes in a file are the same, but consumers must handle them differently: text functions do not accept bytes, and bytes
@@ -43,7 +43,7 @@ family! {
         when "`binary` became `string`": Review, Review,
         when "the contract says `@drift(retyped=warn)`": Review, Review,
         other_tools: "Avro promotes both ways; buf: FIELD_WIRE_COMPATIBLE_TYPE lets string become bytes; Iceberg, Delta and \
-            datacontract-cli refuse.";
+            datacontract-cli reject.";
 
     /// A day becomes its midnight in local time, so old values can be read. Consumers that compare for equality or group by the
     /// column get one group per instant instead of one per day. If the timestamp has a zone, even old values are ambiguous:
@@ -53,7 +53,7 @@ family! {
         when "the contract says `@drift(retyped=warn)`": Breaking, Compatible,
         when "the timestamp has a zone": Breaking, Breaking,
         other_tools: "Iceberg v3 and Delta 4 widen to a timestamp without a zone; Iceberg forbids one with a zone; Avro and \
-            datacontract-cli refuse.";
+            datacontract-cli reject.";
 
     /// A timestamp with a zone is a point in time; one without is a local time. Between the two, every value shifts by hours
     /// without an error. Another resolution changes the stored numbers: consumers that use them directly are off by a factor of a

@@ -9,7 +9,7 @@ family! {
     X001 "contract-removed": Breaking, Compatible, "a contract was removed",
         group: Schema,
         scope: Compatibility,
-        other_tools: "buf: FILE_NO_DELETE, MESSAGE_NO_DELETE; dbt refuses to remove a contracted model; datacontract-cli compares pairs \
+        other_tools: "buf: FILE_NO_DELETE, MESSAGE_NO_DELETE; dbt does not allow you to remove a contracted model; datacontract-cli compares pairs \
             only.";
 
     /// The mode of the *old* version judges a change, so a weaker mode does not allow a break in the same pull request, but it does

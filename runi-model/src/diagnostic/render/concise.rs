@@ -10,7 +10,7 @@ pub fn concise(diagnostics: &[Diagnostic], sources: &Sources) -> String {
     let mut out = String::new();
     for diagnostic in diagnostics {
         let path = &diagnostic.place.path;
-        let place = match positions.span(&diagnostic.place) {
+        let prefix = match positions.resolve(&diagnostic.place) {
             Some((start, _)) => format!("{path}:{}:{}: ", start.line, start.column),
             None if path.is_empty() => String::new(),
             None => format!("{path}: "),
@@ -19,7 +19,7 @@ pub fn concise(diagnostics: &[Diagnostic], sources: &Sources) -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(
             out,
-            "{place}{}[{}] {message}",
+            "{prefix}{}[{}] {message}",
             diagnostic.severity.as_str(),
             diagnostic.code
         );

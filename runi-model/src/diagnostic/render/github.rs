@@ -1,4 +1,4 @@
-//! Workflow commands of GitHub Actions: `::error file=…,line=…,col=…,title=…::message`.
+//! GitHub Actions workflow commands: `::error file=…,line=…,col=…,title=…::message`.
 
 use super::{LineIndexCache, Sources, repository_path};
 use crate::diagnostic::{Diagnostic, Severity};
@@ -23,7 +23,7 @@ pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> St
                 escape_github_property(&repository_path(prefix, &diagnostic.place.path))
             ));
         }
-        if let Some((start, end)) = positions.span(&diagnostic.place) {
+        if let Some((start, end)) = positions.resolve(&diagnostic.place) {
             properties.push(format!(
                 "line={},col={},endLine={}",
                 start.line, start.column, end.line

@@ -62,7 +62,7 @@ fn fix_object(fix: &Fix, positions: &mut LineIndexCache<'_>) -> Value {
 
 fn place(place: &Place, positions: &mut LineIndexCache<'_>) -> Value {
     let mut object = value!({ "path": place.path });
-    if let Some((start, end)) = positions.span(place) {
+    if let Some((start, end)) = positions.resolve(place) {
         object["start"] = value!({ "line": start.line, "column": start.column });
         object["end"] = value!({ "line": end.line, "column": end.column });
     }

@@ -19,7 +19,7 @@ use position::LineIndexCache;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The texts of files, by path. Places in other files are shown without line numbers.
+/// The texts of files, by path. Spans in other files are shown without line numbers.
 pub type Sources = BTreeMap<String, Arc<str>>;
 
 /// Converts a path relative to the workspace to one relative to the repository. `prefix` is the workspace's directory with a trailing `/`.

@@ -64,8 +64,8 @@ impl<'s> LineIndexCache<'s> {
         }
     }
 
-    /// Start and end of a place, if it has a range and the text of its file is known.
-    pub(super) fn span(&mut self, place: &Place) -> Option<(Position, Position)> {
+    /// Start and end of a span, if it has a range and the text of its file is known.
+    pub(super) fn resolve(&mut self, place: &Place) -> Option<(Position, Position)> {
         let range = place.text_range()?;
         let (path, text) = self.sources.get_key_value(&place.path)?;
         let index = self

@@ -132,7 +132,7 @@ fn location(
 }
 
 fn region(place: &Place, positions: &mut LineIndexCache<'_>) -> Option<Value> {
-    let (start, end) = positions.span(place)?;
+    let (start, end) = positions.resolve(place)?;
     Some(
         value!({ "startLine": start.line, "startColumn": start.column, "endLine": end.line, "endColumn": end.column }),
     )
