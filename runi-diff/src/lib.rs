@@ -1,4 +1,33 @@
-//! Compares two versions of a workspace and reports what the changes break. Also reads the git history that the versions come from.
+//! Compares two versions of a workspace and reports what the changes break downstream.
+//!
+//! A [`Request`] names two versions, which are read from git without a checkout. [`compare()`]
+//! finds their semantic differences, classifies each by a rule in [`runi_model::compatibility`],
+//! and follows it to the affected scenarios. [`render`] formats the resulting [`Diff`].
+//!
+//! # Example
+//!
+//! Adding an optional field does not break consumers, but removing it does:
+//!
+//! ```
+//! use runi_diff::contract::compare;
+//! use runi_engine::sql::DataFusionEngine;
+//! use runi_model::compatibility::Verdict;
+//! use runi_model::contract::{Contract, Field};
+//! use runi_model::sql::SqlEngine;
+//! use runi_model::types::DataType;
+//! use std::sync::Arc;
+//!
+//! let mut old = Contract::new("Trade");
+//! old.fields.push(Field::new("id", DataType::Int64));
+//! let mut new = old.clone();
+//! new.fields.push(Field::new("note", DataType::String));
+//!
+//! let engine = || -> Arc<dyn SqlEngine> { DataFusionEngine::shared().clone() };
+//! assert_eq!(compare(&old, &new, &engine)[0].consumer, Verdict::Compatible);
+//! assert_eq!(compare(&new, &old, &engine)[0].consumer, Verdict::Breaking);
+//! ```
+//!
+//! # Modules
 //!
 //! ```text
 //! git              commits and the index as file trees, without a checkout
@@ -23,8 +52,6 @@
 //! history          earlier versions of one contract, from git
 //! report           the result as one value; render/ has one renderer per format
 //! ```
-//!
-//! The compatibility rules themselves are data in [`runi_model::compatibility`].
 
 mod batches;
 mod change;

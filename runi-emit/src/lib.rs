@@ -1,12 +1,37 @@
-//! Writes pipelines as SQL or Rust that runs without Runi, and gives the same rows. `docs/emit.md` describes both.
+//! Compiles pipelines to SQL or Rust that runs without Runi and produces the same rows.
+//!
+//! [`sql()`] writes one transactional script for DuckDB or PostgreSQL, and [`rust()`] writes a
+//! crate. A construct that the target cannot express exactly is never approximated: it is reported
+//! as a [`Gap`], and its scenario is left out, along with those downstream of it. `docs/emit.md`
+//! lists what is supported.
+//!
+//! # Example
+//!
+//! ```
+//! use runi_emit::{DuckDb, Gap};
+//! use runi_model::ir::Pipeline;
+//!
+//! /// A DuckDB script, provided that it covers everything that the pipelines do.
+//! fn complete_script(pipelines: &[Pipeline]) -> Result<String, Vec<Gap>> {
+//!     let script = runi_emit::sql(pipelines, &DuckDb);
+//!     if script.gaps.is_empty() {
+//!         Ok(script.text)
+//!     } else {
+//!         Err(script.gaps)
+//!     }
+//! }
+//! # assert!(complete_script(&[]).is_ok());
+//! ```
+//!
+//! # Modules
 //!
 //! ```text
-//! lower      A pipeline becomes views, tables, requirements and outputs. This part knows what a run does.
-//! translate  Expressions and `select`s with their types become SQL with the same meaning, or are rejected.
-//! dialect    What differs between the databases.
-//! script     Puts the statements of all scenarios into one transaction.
-//! rust       Writes a crate instead.
-//! gaps       What a script or a crate lacks.
+//! lower      pipelines → views, tables, assertions and outputs
+//! translate  typed expressions and queries → SQL with the same meaning
+//! dialect    the differences between the databases
+//! script     wraps the statements of all scenarios in one transaction
+//! rust       generates a crate
+//! gaps       collects what the target cannot express
 //! ```
 
 mod dialect;

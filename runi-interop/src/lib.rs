@@ -1,12 +1,38 @@
-//! Imports contracts from other formats, and exports them.
+//! Imports contracts from other schema formats, and exports them.
 //!
-//! ```text
-//! import   ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Go and Rust sources, samples of data → contracts
-//! export   contracts → ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Arrow, Markdown
-//! dbt      a dbt project → a workspace
+//! Nothing is lost silently: whatever a format or a contract cannot express is reported as a
+//! [`Loss`] with its location. [`import::Format`] and [`export::Format`] link to the
+//! specifications.
+//!
+//! # Example
+//!
+//! Convert a table definition to an Avro schema:
+//!
+//! ```
+//! use runi_interop::{export, import};
+//!
+//! let input = import::Input {
+//!     name: "trade.sql",
+//!     bytes: b"create table trade (id bigint not null, note text)",
+//!     path: None,
+//!     options: &Default::default(),
+//! };
+//! let contracts = import::import(import::Format::Sql, &input)?.contracts;
+//! assert!(contracts[0].fields[0].is_required());
+//!
+//! let avro = export::export(export::Format::Avro, &contracts, &Default::default())?;
+//! assert!(avro.files[0].text.contains("\"long\""));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Nothing is lost silently: everything that a format or a contract cannot express is a [`Loss`] with its location.
+//! # Modules
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`import`] | from ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Go, Rust and data samples |
+//! | [`export`] | to ODCS, JSON Schema, Avro, Protobuf, SQL DDL, Arrow and Markdown |
+//! | [`generate`] | regenerates contracts from source code, and keeps manual edits |
+//! | [`dbt`] | converts a dbt project to a workspace |
 
 mod annotate;
 mod check;

@@ -1,20 +1,42 @@
 //! The Runi compiler: from a tree of files to checked contracts, pipelines and diagnostics.
 //!
-//! The modules, roughly in the order in which a file passes through them:
+//! [`workspace::Workspace`] is the entry point. It parses each file into a lossless [rowan] tree,
+//! and checks names, types and privacy labels incrementally with [salsa]. Mistakes in the input are
+//! returned as diagnostics, not as errors. The compiler neither runs pipelines nor prints, and it
+//! types SQL through [`runi_model::sql::SqlEngine`].
 //!
-//! ```text
-//! syntax      bytes → lossless tree (never fails); no salsa, no SQL
-//! ast         the contents of one file as plain values with source ranges
-//! lower       tree → ast                                    one file alone
-//! workspace   the files of a working copy; Runi.toml, environments; the check cache
-//! db          salsa: inputs, summaries, the queries between files
-//! check       the proofs: names, types, sink contracts, privacy, environment
-//! select      scenario selectors
-//! privacy     a report about sensitive fields and their processing
-//! ide         what an editor asks: names, types, completions and edits, with unsaved texts
+//! [rowan]: https://docs.rs/rowan
+//! [salsa]: https://salsa-rs.github.io/salsa/
+//!
+//! # Example
+//!
+//! A single file can be parsed and lowered without a workspace:
+//!
+//! ```
+//! use runi_lang::lower;
+//! use runi_lang::syntax::{FileKind, parse};
+//!
+//! let text = "Contract: Trade\n  id  string  @required\n";
+//! let tree = parse(text, FileKind::Contract);
+//! let (file, diagnostics) = lower::contracts("contracts/trade.contract", &tree);
+//!
+//! assert_eq!(tree.syntax().text(), text);
+//! assert!(diagnostics.is_empty());
+//! assert!(file.contracts[0].fields[0].is_required());
 //! ```
 //!
-//! This crate neither runs pipelines nor prints. SQL is typed through [`runi_model::sql::SqlEngine`], which the engine crate implements.
+//! # Modules
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`syntax`] | the lexer, the parser and the formatter |
+//! | [`ast`], [`lower`] | one file as plain values with source ranges |
+//! | [`workspace`] | file discovery, `Runi.toml`, environments and the check cache |
+//! | [`db`] | the incremental queries between files |
+//! | [`check`] | name resolution, type checking and the privacy proof |
+//! | [`select`] | scenario selectors |
+//! | [`privacy`] | the report on sensitive fields |
+//! | [`ide`] | hover, completion, references and rename for editors |
 
 pub mod ast;
 pub mod check;

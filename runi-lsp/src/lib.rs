@@ -1,13 +1,32 @@
-//! The language server: translates between the Language Server Protocol and [`runi_lang::ide`].
+//! The language server: translates between the [Language Server Protocol] and [`runi_lang::ide`].
 //!
-//! One thread answers all messages, in their order. Whole checks, previews and tests run on others, and send their results to it. This
-//! crate runs no pipeline itself: the [`Host`] does, and only when the user asks for it.
+//! One thread handles all messages in order. Full checks, previews and tests run in the background
+//! and send their results to it. This crate never runs a pipeline itself: the [`Host`] does, and
+//! only at the user's request.
+//!
+//! [Language Server Protocol]: https://microsoft.github.io/language-server-protocol/specifications/lsp/3.17/specification/
+//!
+//! # Example
+//!
+//! Serve an editor over standard input and output:
+//!
+//! ```no_run
+//! use std::io;
+//! use std::process::ExitCode;
+//!
+//! fn run(host: runi_lsp::Host) -> io::Result<ExitCode> {
+//!     let was_shut_down = runi_lsp::serve(io::stdin(), io::stdout(), host)?;
+//!     Ok(if was_shut_down { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+//! }
+//! ```
+//!
+//! # Modules
 //!
 //! ```text
-//! transport   reads messages, also after garbage
-//! server      the loop, and the life of a session
+//! transport   reads JSON-RPC messages, and recovers from malformed ones
+//! server      the main loop and the session lifecycle
 //! documents   opened, changed and closed files
-//! project     one workspace, and the diagnostics that the editor has of it
+//! project     one workspace, and the diagnostics published for it
 //! requests    hover, completion, definitions, references and symbols
 //! edits       code actions, rename and formatting
 //! commands    code lenses, previews and tests

@@ -1,4 +1,6 @@
 //! Converts between offsets in bytes and the positions of the protocol, whose columns count UTF-16 code units.
+//!
+//! See the [LSP definition of positions](https://microsoft.github.io/language-server-protocol/specifications/lsp/3.17/specification/#position).
 
 use lsp_types::{Position, Range, TextEdit};
 use runi_lang::ide::difference;

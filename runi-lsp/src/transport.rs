@@ -1,4 +1,6 @@
 //! Reads the messages of an editor. The reader of `lsp-server` ends at the first invalid one, and allocates any length that a header names.
+//!
+//! See the [JSON-RPC 2.0 specification](https://www.jsonrpc.org/specification).
 
 use lsp_server::{ErrorCode, Message};
 use serde_json::{Value, json};

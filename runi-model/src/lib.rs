@@ -1,13 +1,39 @@
-//! The data model of Runi: plain values without files, git, SQL engine or terminal.
+//! Runi's data model: the plain values that the compiler, the engine and the cluster exchange.
 //!
-//! ```text
-//! contract       datasets                              compatibility  the rules for comparing versions
-//! types, schema  columns                               diagnostic     problems with locations, help and fixes; renderers
-//! ir             checked scenarios, ready to run       diagnostics    the codes of all problems
-//! record         the results of runs                   sql, probe     the interfaces to the SQL engine and to data
-//! graph          the dependencies between scenarios    interval       hours, days and months
-//! error          error messages                       schedule       when scenarios run by themselves
+//! A [`contract::Contract`] describes a dataset. The compiler turns each scenario into an
+//! [`ir::Pipeline`], and the engine runs it and returns a [`record::RunRecord`]. Problems in user
+//! input are [`diagnostic::Diagnostic`]s. This crate does no I/O and has no query engine: the
+//! traits [`sql::SqlEngine`] and [`probe::DataProbe`] let the compiler use one without depending
+//! on it.
+//!
+//! # Example
+//!
 //! ```
+//! use runi_model::contract::{Contract, Field};
+//! use runi_model::types::DataType;
+//!
+//! let mut email = Field::new("email", DataType::String);
+//! email.sensitivity.pii = Some("email".to_owned());
+//!
+//! let mut contract = Contract::new("Customer");
+//! contract.fields = vec![Field::new("id", DataType::Int64), email];
+//!
+//! assert!(contract.schema().names().eq(["id", "email"]));
+//! assert_eq!(contract.sensitive_fields(), ["email"]);
+//! ```
+//!
+//! # Modules
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`contract`], [`schema`], [`types`] | datasets, columns and data types |
+//! | [`ir`] | checked scenarios, ready to run |
+//! | [`graph`] | the dependency graph of scenarios |
+//! | [`schedule`], [`interval`] | cron schedules and data intervals |
+//! | [`record`] | run results |
+//! | [`compatibility`] | the rules that classify changes as compatible or breaking |
+//! | [`diagnostic`], [`diagnostics`] | diagnostics and their renderers; the catalog of codes |
+//! | [`sql`], [`probe`] | the interfaces to the SQL engine and to existing data |
 
 pub mod compatibility;
 pub mod contract;

@@ -1,4 +1,6 @@
 //! Escapes untrusted text for Markdown.
+//!
+//! See the [GitHub Flavored Markdown specification](https://github.github.com/gfm/).
 
 /// Any text as a code span on one line, also inside a table. Mentions and links have no effect in it.
 #[must_use]

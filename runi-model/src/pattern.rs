@@ -1,4 +1,6 @@
 //! The patterns of `@matches`.
+//!
+//! See the [regular expression syntax](https://docs.rs/regex/latest/regex/#syntax).
 
 use regex::{Error, Regex, RegexBuilder};
 use regex_syntax::hir::{Class, Hir, HirKind};

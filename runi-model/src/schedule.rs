@@ -1,4 +1,6 @@
 //! When a cluster runs a scenario by itself. All times are in seconds since 1970.
+//!
+//! See the [crontab format](https://pubs.opengroup.org/onlinepubs/9699919799/utilities/crontab.html).
 
 use crate::scalar::Duration;
 use chrono::{DateTime, TimeZone};

@@ -1,4 +1,6 @@
 //! The data types of contracts.
+//!
+//! See the [Arrow columnar format](https://arrow.apache.org/docs/format/Columnar.html).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,6 +1,29 @@
-//! The shell behind `runi repl`, without a terminal.
+//! The shell behind `runi repl`, independent of any terminal.
 //!
-//! Each line becomes steps of a scenario. The compiler checks them, so they have types and privacy labels, and the engine runs them.
+//! A [`Session`] evaluates SQL, data-frame operations and [jq]-style paths over the tables of a
+//! [`Catalog`]. Each line is lowered to scenario steps, so the compiler gives it types and privacy
+//! labels before the engine runs it, and a session can be exported as a scenario.
+//!
+//! [jq]: https://jqlang.org/manual/
+//!
+//! # Example
+//!
+//! ```
+//! use runi_repl::{Session, is_complete, render};
+//! use std::sync::atomic::AtomicBool;
+//!
+//! /// The first rows of the line that the user is typing, as a table of at most 80 columns.
+//! fn live_preview(session: &Session, line: &str) -> Option<Vec<String>> {
+//!     let rows = session.preview(line, 5, &AtomicBool::new(false))?;
+//!     Some(render::table(&rows, Some(80)).0)
+//! }
+//!
+//! // A line editor keeps reading until the input is complete.
+//! assert!(!is_complete("trades.filter(price > 10"));
+//! assert!(is_complete("trades.filter(price > 10)"));
+//! ```
+//!
+//! # Modules
 //!
 //! ```text
 //! tokens                  splits a line

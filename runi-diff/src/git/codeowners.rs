@@ -3,6 +3,8 @@
 //! The first existing file of `.github/CODEOWNERS`, `CODEOWNERS` and `docs/CODEOWNERS` is used. Patterns have the syntax of `.gitignore`
 //! without `!`, `[…]` and `\#`, and are case-sensitive. The last matching pattern decides, and one without owners removes them. Invalid
 //! lines are ignored.
+//!
+//! See the [CODEOWNERS syntax](https://docs.github.com/en/repositories/managing-your-repositorys-settings-and-features/customizing-your-repository/about-code-owners).
 
 use super::dir::TreeEntry;
 use super::error::GitError;

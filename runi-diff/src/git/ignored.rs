@@ -1,6 +1,8 @@
 //! Applies the ignore files of a commit, so that it has the same workspace files as a working copy.
 //!
 //! The compiler ignores a file that `.gitignore` covers, even if the file was committed.
+//!
+//! See the [gitignore pattern format](https://git-scm.com/docs/gitignore).
 
 use super::dir::{DirReader, DirRef};
 use super::error::GitError;

@@ -1,4 +1,6 @@
 //! Builds directories from the entries of the index.
+//!
+//! See the [index format](https://git-scm.com/docs/gitformat-index).
 
 use super::dir::{DirReader, DirRef, GitDir, TreeEntry, valid_name};
 use super::error::GitError;

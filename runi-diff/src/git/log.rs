@@ -1,4 +1,6 @@
 //! Lists the commits that changed a set of files, newest first.
+//!
+//! See the [rules of history simplification](https://git-scm.com/docs/git-log#_history_simplification).
 
 use super::dir::{DirReader, DirRef, TreeEntry};
 use super::error::GitError;

@@ -22,6 +22,8 @@
 //!
 //! This module never writes, starts no process, and never uses a path from a commit as a path on disk. It reads the working copy only
 //! inside workspaces, and does not follow symbolic links and submodules.
+//!
+//! See the [git repository layout](https://git-scm.com/docs/gitrepository-layout).
 
 mod changed;
 mod codeowners;

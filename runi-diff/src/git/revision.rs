@@ -1,4 +1,6 @@
 //! Resolves revisions, ranges, merge bases and the default branch to commits.
+//!
+//! See the [revision syntax](https://git-scm.com/docs/gitrevisions).
 
 use super::error::GitError;
 use super::odb::{Oid, damaged, missing, unreadable};

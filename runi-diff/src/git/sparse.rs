@@ -1,4 +1,6 @@
 //! The working copy of a sparse checkout. Files that are not on disk are read from the index.
+//!
+//! See the [sparse checkout documentation](https://git-scm.com/docs/git-sparse-checkout).
 
 use super::dir::DirReader;
 use super::error::GitError;

@@ -1,4 +1,6 @@
 //! Reads the tags of a repository and the versions in their names.
+//!
+//! See the [SemVer precedence rules](https://semver.org/spec/v2.0.0.html#spec-item-11).
 
 use super::error::GitError;
 use super::odb::{Oid, unreadable};

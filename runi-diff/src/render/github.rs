@@ -1,4 +1,6 @@
 //! Renders findings as GitHub Actions annotations. Allowed changes are left out.
+//!
+//! See the [workflow command reference](https://docs.github.com/en/actions/reference/workflow-commands-for-github-actions).
 
 use super::{Location, Locator, affected_workspaces, describe_evidence};
 use crate::finding::{Decision, Finding};

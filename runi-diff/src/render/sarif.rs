@@ -1,4 +1,6 @@
 //! Renders findings as SARIF 2.1.0 for code scanning. Allowed changes are left out.
+//!
+//! See the [SARIF 2.1.0 specification](https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html).
 
 use super::{LineSpan, Location, Locator, affected_workspaces, describe_evidence, subject};
 use crate::finding::{Decision, Finding, Hit};

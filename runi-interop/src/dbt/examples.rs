@@ -1,4 +1,6 @@
 //! Turns unit tests into examples.
+//!
+//! See the [dbt unit test format](https://docs.getdbt.com/docs/build/unit-tests).
 
 use super::build::{BuiltResource, ResourceBuilder};
 use super::project::{YamlEntry, entries, items, text};

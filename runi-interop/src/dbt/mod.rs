@@ -9,6 +9,8 @@
 //! ```
 //!
 //! Whatever is left out, or means something else afterwards, is a [`DbtFinding`].
+//!
+//! See the [dbt project reference](https://docs.getdbt.com/reference/dbt_project.yml).
 
 mod build;
 mod examples;

@@ -1,4 +1,6 @@
 //! A parser for JSON (RFC 8259) that keeps line numbers.
+//!
+//! See the [JSON grammar (RFC 8259)](https://www.rfc-editor.org/rfc/rfc8259).
 
 use super::{DocumentNode, DocumentValue, MAX_DEPTH, MAX_NODES, ObjectEntries};
 use crate::error::ImportError;

@@ -1,5 +1,7 @@
 //! Parses YAML with line numbers. The budgets of `serde-saphyr` limit aliases and nesting, so that no document can exhaust the memory or
 //! the stack.
+//!
+//! See the [YAML specification](https://yaml.org/spec/1.2.2/).
 
 use super::{DocumentNode, DocumentValue, MAX_DEPTH, ObjectEntries};
 use crate::error::ImportError;

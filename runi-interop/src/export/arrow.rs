@@ -2,6 +2,8 @@
 //!
 //! Types and nullability use Arrow's own means. Everything else is stored in metadata `runi:*` of the field or the schema, which Parquet
 //! files keep too. [`crate::import::arrow`] reads it back.
+//!
+//! See the [Arrow columnar format](https://arrow.apache.org/docs/format/Columnar.html).
 
 use super::ExportedText;
 use crate::import::arrow::{TEXT_PARTS, field_without_metadata};

@@ -2,6 +2,8 @@
 //!
 //! Each contract becomes a record. Everything that Avro cannot express is stored in attributes `runi:*`, which other readers ignore and
 //! [`crate::import::avro`] reads back.
+//!
+//! See the [Avro specification](https://avro.apache.org/docs/1.12.0/specification/).
 
 use super::ExportedText;
 use crate::import::avro::field_without_attributes;

@@ -2,6 +2,8 @@
 //!
 //! The document is first written without extensions and read back. Every part of the contract that did not come back is then added as a
 //! keyword `x-runi-…`, which validators ignore. So nothing is lost when the document is imported again.
+//!
+//! See the [JSON Schema specification](https://json-schema.org/specification).
 
 use super::ExportedText;
 use crate::import::json_schema::{PREFIX, import_exported};

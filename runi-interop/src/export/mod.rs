@@ -16,12 +16,13 @@ use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Format {
-    /// Open Data Contract Standard, YAML.
+    /// [Open Data Contract Standard](https://bitol-io.github.io/open-data-contract-standard/).
     Odcs,
+    /// [JSON Schema](https://json-schema.org/specification).
     JsonSchema,
-    /// Avro schemas (`.avsc`).
+    /// [Avro](https://avro.apache.org/docs/1.12.0/specification/) schemas (`.avsc`).
     Avro,
-    /// Protocol Buffers (`.proto`).
+    /// [Protocol Buffers](https://protobuf.dev/programming-guides/proto3/) (`.proto`).
     Protobuf,
     /// `create table` statements.
     Sql,

@@ -3,6 +3,8 @@
 //! The document is first written with the standard's own properties and read back. Every part of the contract that did not come back is
 //! then added as a custom property `runi.…`. So nothing is lost when the document is imported again, and nothing is written twice without
 //! need.
+//!
+//! See the [ODCS specification](https://bitol-io.github.io/open-data-contract-standard/).
 
 use super::ExportedText;
 use super::json_schema::text_keywords;

@@ -2,6 +2,8 @@
 //!
 //! Each contract becomes a proto3 message. Fields are numbered from 1 in the order of the contract, so numbers stay the same as long as new
 //! fields are added at the end. The output is compiled and imported again, and every difference is a loss.
+//!
+//! See the [Protobuf language guide](https://protobuf.dev/programming-guides/proto3/).
 
 use super::ExportedText;
 use crate::compare;

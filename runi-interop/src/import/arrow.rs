@@ -1,4 +1,6 @@
 //! Imports the schemas of Arrow and Parquet files, including their metadata `runi:*`.
+//!
+//! See the [Arrow columnar format](https://arrow.apache.org/docs/format/Columnar.html).
 
 use crate::error::ImportError;
 use crate::import::Format;

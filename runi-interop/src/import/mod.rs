@@ -35,22 +35,27 @@ const MAX_FIELDS: usize = 20_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Format {
+    /// [Go struct types](https://go.dev/ref/spec#Struct_types) and their tags.
     Go,
+    /// [Serde](https://serde.rs/attributes.html) structs and their attributes.
     Rust,
+    /// [JSON Schema](https://json-schema.org/specification).
     JsonSchema,
-    /// Avro schemas (`.avsc`).
+    /// [Avro](https://avro.apache.org/docs/1.12.0/specification/) schemas (`.avsc`).
     Avro,
-    /// Protocol Buffers (`.proto`).
+    /// [Protocol Buffers](https://protobuf.dev/programming-guides/proto3/) (`.proto`).
     Protobuf,
     /// `create table` statements.
     Sql,
-    /// Open Data Contract Standard, YAML.
+    /// [Open Data Contract Standard](https://bitol-io.github.io/open-data-contract-standard/).
     Odcs,
+    /// [CSV](https://www.rfc-editor.org/rfc/rfc4180) and other delimited text.
     Csv,
     /// Excel and LibreOffice workbooks.
     Spreadsheet,
     /// JSON lines, arrays and documents.
     Json,
+    /// [Parquet](https://parquet.apache.org/docs/file-format/) files.
     Parquet,
     /// Arrow IPC files and streams.
     Arrow,

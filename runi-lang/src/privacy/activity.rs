@@ -1,4 +1,6 @@
 //! The record of processing activities.
+//!
+//! See the [text of the GDPR](https://eur-lex.europa.eu/eli/reg/2016/679/oj).
 
 use super::flow::{Exposure, FieldOutput, FieldReport};
 use crate::check::labels_of;

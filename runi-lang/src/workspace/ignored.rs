@@ -1,5 +1,7 @@
 //! Which files are ignored, in commits as on disk: hidden ones, and those in `.ignore` and `.gitignore`. The closest directory takes
 //! precedence.
+//!
+//! See the [gitignore pattern format](https://git-scm.com/docs/gitignore).
 
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder, Glob};

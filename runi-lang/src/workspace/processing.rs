@@ -1,4 +1,6 @@
 //! What only people know about the processing of personal data: the table `[privacy]` of `Runi.toml` and of herds.
+//!
+//! See the [text of the GDPR](https://eur-lex.europa.eu/eli/reg/2016/679/oj).
 
 use super::toml_reader::TomlReader;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,6 @@
 //! The rules for comparing two versions of a workspace, and the [`CompatibilitySettings`] in `Runi.toml` that change their levels.
+//!
+//! See the [meaning of version bumps in SemVer](https://semver.org/spec/v2.0.0.html).
 
 pub mod rules;
 mod settings;

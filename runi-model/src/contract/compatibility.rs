@@ -1,4 +1,6 @@
 //! `@compatibility`: which changes of a contract are allowed.
+//!
+//! See the [corresponding Schema Registry modes](https://docs.confluent.io/platform/current/schema-registry/fundamentals/schema-evolution.html).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -1,4 +1,6 @@
 //! Streams: scenarios whose sources never end. They run as a series of small batches.
+//!
+//! See the [Dataflow model of windows and watermarks](https://doi.org/10.14778/2824032.2824076).
 
 use super::{SinkNode, WriteMode};
 use crate::scalar::Duration;

@@ -9,6 +9,8 @@
 //! claims, clause                say when a change has no effect, and prove it
 //! edit                          applies a change, and checks the types
 //! ```
+//!
+//! See the [survey of mutation testing by Jia and Harman](https://doi.org/10.1109/TSE.2010.62).
 
 mod arguments;
 mod claims;

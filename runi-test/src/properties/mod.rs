@@ -6,6 +6,8 @@
 //! shrink   makes an input small, and example writes it as an `Examples:` block
 //! propose  uses the same inputs for examples that cover what no test covers
 //! ```
+//!
+//! See the [QuickCheck paper by Claessen and Hughes](https://doi.org/10.1145/351240.351266).
 
 mod checks;
 mod example;

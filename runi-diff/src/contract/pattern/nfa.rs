@@ -3,6 +3,8 @@
 //! `@matches` searches for `^(?:pattern)$`, so the NFA is: any characters, the anchored pattern, any characters. Only the anchors for the
 //! start and the end of the string are supported. Other assertions (`\b`, `(?m:^)`) depend on adjacent characters, which an NFA state
 //! does not know.
+//!
+//! See the [construction by Thompson (1968)](https://doi.org/10.1145/363347.363387).
 
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 

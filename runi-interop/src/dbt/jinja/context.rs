@@ -1,4 +1,6 @@
 //! The names that dbt gives to a template: `ref`, `var`, `adapter`, packages and macros.
+//!
+//! See the [dbt Jinja functions](https://docs.getdbt.com/reference/dbt-jinja-functions).
 
 use super::library::ENTRY;
 use super::values::{self, DbtRelation, error};

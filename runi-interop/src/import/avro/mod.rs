@@ -3,6 +3,8 @@
 //! `apache-avro` checks the schema. The import then reads its JSON, which also has what the library drops: attributes, unknown logical
 //! types, the order of keys. Named types are expanded where they are used. Attributes `runi:*`, which [`crate::export::avro`] writes,
 //! restore the rest of a contract.
+//!
+//! See the [Avro specification](https://avro.apache.org/docs/1.12.0/specification/).
 
 mod defaults;
 mod types;

@@ -1,4 +1,6 @@
 //! Reads struct tags: `json:"price,omitempty" validate:"gt=0" pii:"email"`.
+//!
+//! See the [struct tag convention](https://pkg.go.dev/reflect#StructTag).
 
 use super::{keywords, validate};
 use crate::import::code::{

@@ -1,4 +1,6 @@
 //! Reads `validate:"required,gt=0"`, as defined by `go-playground/validator`, and Gin's `binding`.
+//!
+//! See the [validator documentation](https://pkg.go.dev/github.com/go-playground/validator/v10).
 
 use crate::import::bound::BoundKind;
 use crate::import::code::{

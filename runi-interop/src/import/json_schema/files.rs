@@ -1,6 +1,8 @@
 //! Loads the document and the files that it references, and resolves `$ref`.
 //!
 //! Only files in the workspace or repository of the document are read, or else in its own directory. Nothing is fetched from the network.
+//!
+//! See the [JSON Pointer syntax (RFC 6901)](https://www.rfc-editor.org/rfc/rfc6901).
 
 use crate::document::{DocumentNode, DocumentValue, MAX_BYTES};
 use std::collections::{BTreeSet, HashMap};

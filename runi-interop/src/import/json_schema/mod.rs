@@ -11,6 +11,8 @@
 //!
 //! Keywords `x-runi-…` contain what JSON Schema cannot express, and take precedence over the others. Only top-level fields have rules:
 //! whatever a schema says about nested fields, apart from their types, is reported as a loss.
+//!
+//! See the [JSON Schema specification](https://json-schema.org/specification).
 
 mod alternatives;
 mod contract;

@@ -2,6 +2,8 @@
 //!
 //! Each object of `schema` becomes a contract. `customProperties` named `runi.…` contain what ODCS cannot express, and take precedence over
 //! the other properties. Everything that a contract cannot express is a loss with its line.
+//!
+//! See the [ODCS specification](https://bitol-io.github.io/open-data-contract-standard/).
 
 mod check;
 mod document;

@@ -3,6 +3,8 @@
 //! `protox` compiles the text and the files that it imports, without `protoc`. Each message that no other message uses becomes a contract.
 //! A proto3 field without `optional` always has a value, so it is required. If the value was not sent, readers see zero, an empty string or
 //! the first value of the enum, so that is the default.
+//!
+//! See the [Protobuf language guide](https://protobuf.dev/programming-guides/proto3/).
 
 mod files;
 

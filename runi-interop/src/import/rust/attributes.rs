@@ -1,4 +1,6 @@
 //! Reads doc comments, `#[serde(…)]` and `#[runi(…)]`.
+//!
+//! See the [Serde attributes](https://serde.rs/attributes.html).
 
 use super::case::RenameRule;
 use super::range;

@@ -1,4 +1,6 @@
 //! `Runi.toml`: the name of the workspace, its paths, environments, lint levels, packages and plugins.
+//!
+//! See the [TOML specification](https://toml.io/en/v1.0.0).
 
 mod brokers;
 mod compatibility;

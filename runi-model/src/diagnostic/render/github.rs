@@ -1,4 +1,6 @@
 //! GitHub Actions workflow commands: `::error file=…,line=…,col=…,title=…::message`.
+//!
+//! See the [workflow command reference](https://docs.github.com/en/actions/reference/workflow-commands-for-github-actions).
 
 use super::{LineIndexCache, Sources, repository_path};
 use crate::diagnostic::{Diagnostic, Severity};

@@ -1,4 +1,6 @@
 //! SARIF 2.1.0, for code scanning tools.
+//!
+//! See the [SARIF 2.1.0 specification](https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html).
 
 use super::{LineIndexCache, Sources, repository_path};
 use crate::diagnostic::{Diagnostic, Fix, Place};
