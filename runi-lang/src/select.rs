@@ -59,6 +59,7 @@ impl ScenarioSelector {
         let (downstream, rest) = rest
             .strip_suffix('+')
             .map_or((false, rest), |rest| (true, rest));
+
         let target = match rest.split_once(':') {
             Some(("tag", tag)) => SelectorTarget::Tag(tag.trim_start_matches('@').to_owned()),
             Some(("layer", layer)) => SelectorTarget::Layer(layer.to_owned()),
@@ -68,6 +69,7 @@ impl ScenarioSelector {
                 None => SelectorTarget::Name(rest.to_owned()),
             },
         };
+
         let (SelectorTarget::Name(word)
         | SelectorTarget::Tag(word)
         | SelectorTarget::Layer(word)
@@ -75,6 +77,7 @@ impl ScenarioSelector {
         if word.is_empty() {
             return Err(SelectError::Empty(text.to_owned()));
         }
+
         Ok(Self {
             target,
             upstream,
@@ -120,6 +123,7 @@ pub fn select(
     if selectors.is_empty() {
         selected.extend(0..scenarios.len());
     }
+
     for text in selectors {
         let selector = ScenarioSelector::parse(text)?;
         let found: Vec<usize> = scenarios
@@ -128,6 +132,7 @@ pub fn select(
             .filter(|(_, scenario)| selector.matches(scenario))
             .map(|(i, _)| i)
             .collect();
+
         if found.is_empty() {
             let near = match &selector.target {
                 SelectorTarget::Name(name) => {
@@ -142,6 +147,7 @@ pub fn select(
                 near,
             });
         }
+
         if selector.upstream {
             selected.extend(graph.reachable(&found, true));
         }
@@ -150,6 +156,7 @@ pub fn select(
         }
         selected.extend(found);
     }
+
     graph.order(&selected).map_err(|cycle| {
         SelectError::Cycle(
             cycle

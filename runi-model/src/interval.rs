@@ -220,6 +220,7 @@ mod tests {
             month.in_path("a/${start}..${end}.csv"),
             "a/2023-12-01..2024-01-01.csv"
         );
+
         let day = interval(IntervalUnit::Day, "2024-02-28");
         assert_eq!(
             (
@@ -228,6 +229,7 @@ mod tests {
             ),
             ("2024-02-29", "2024-02-27")
         );
+
         let hour = interval(IntervalUnit::Hour, "2024-02-29").previous();
         assert_eq!(
             (hour.to_string().as_str(), hour.in_path("${end}").as_str()),

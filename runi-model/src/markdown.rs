@@ -34,6 +34,7 @@ pub fn text(content: &str) -> String {
             out.push_str(&code(part));
             continue;
         }
+
         if index > 0 && !closed {
             out.push_str("\\`");
         }
@@ -54,6 +55,7 @@ pub fn text(content: &str) -> String {
             }
         }
     }
+
     out
 }
 

@@ -137,6 +137,7 @@ mod tests {
             },
             SinkArgs::default(),
         ];
+
         assert_eq!(
             sink_names(all),
             [

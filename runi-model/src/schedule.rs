@@ -137,10 +137,12 @@ impl Times {
         if fields != 5 && !(fields == 1 && pattern.trim_start().starts_with('@')) {
             return Err(CronPatternError::FieldCount { fields });
         }
+
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
             .fixed_time_rule(FixedTimeRule::NoWildcard);
         let parse = |pattern: &str| parser.build().parse(pattern);
+
         let wrong_field = || {
             let is_wrong = |(at, field): &(usize, &str)| {
                 let alone: Vec<&str> = (0..FIELDS.len())
@@ -158,6 +160,7 @@ impl Times {
                 unit: FIELDS.get(at)?,
             })
         };
+
         // The library does not say which field is wrong.
         let explain =
             |_: CronError| wrong_field().unwrap_or_else(|| CronPatternError::UnknownAlias);

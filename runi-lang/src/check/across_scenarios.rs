@@ -57,13 +57,16 @@ pub fn check_across_scenarios(
             others.push((at, sink));
         }
     }
+
     files_with_data(scenarios, links, &mut found);
     goldens_into_inputs(scenarios, links, &mut found);
+
     let labeled_sinks = LabeledSinks::new(scenarios, links);
     let labeled_sources = LabeledSources::new(scenarios, links);
     found.extend(shown_of_computed(scenarios, &labeled_sinks, contract));
     found.extend(masked_by_others(scenarios, links));
     found.extend(chosen_rows(scenarios, links, contract, denies_inference));
+
     let mut reported = FxHashSet::default();
     for (at, (file, facts)) in scenarios.iter().enumerate() {
         for golden in &facts.golden_inputs {
@@ -77,6 +80,7 @@ pub fn check_across_scenarios(
                 found.push(real_golden(file, facts, golden).with_note(note));
             }
         }
+
         for source in &facts.sources {
             if reads_state(&source.path, links) {
                 found.push(state_is_no_source(
@@ -85,6 +89,7 @@ pub fn check_across_scenarios(
                 ));
             }
             found.extend(layer_problem(scenarios, at, source, &sinks));
+
             // `check_feature` reports a scenario that reads its own output.
             let is_own =
                 |sink: &LabeledEndpoint<'_>| sink.scenario == at && sink.facts.path == source.path;
@@ -97,6 +102,7 @@ pub fn check_across_scenarios(
             if written.is_empty() && shared.is_empty() {
                 continue;
             }
+
             let Some(contract) = source.contract.as_deref().and_then(contract) else {
                 continue;
             };
@@ -105,6 +111,7 @@ pub fn check_across_scenarios(
                 source,
                 contract,
             };
+
             let mut lost: Vec<Diagnostic> = written
                 .into_iter()
                 .flat_map(|sink| lost_labels(sink, true, &reader))
@@ -122,6 +129,7 @@ pub fn check_across_scenarios(
             );
         }
     }
+
     found
 }
 
@@ -137,9 +145,11 @@ fn real_golden(file: &str, facts: &ScenarioFacts, golden: &GoldenInput) -> Diagn
         );
         return problem;
     }
+
     if !golden.columns.is_empty() {
         return golden_leak(place, &golden.sink, &golden.columns);
     }
+
     let fields: Vec<String> = golden.chosen_by.iter().cloned().collect();
     let problem = rows_chosen_by_sensitive(
         place,
@@ -186,6 +196,7 @@ fn files_with_data(
     {
         return;
     }
+
     let mut data: BTreeMap<String, (Place, bool)> = BTreeMap::new();
     for (file, facts) in scenarios {
         for (endpoints, reads) in [(&facts.sinks, false), (&facts.sources, true)] {
@@ -195,6 +206,7 @@ fn files_with_data(
             }
         }
     }
+
     for (file, facts) in scenarios {
         let alerts = facts.alerts.iter().map(|alert| (alert, false));
         for ((target, at), is_golden) in
@@ -320,6 +332,7 @@ fn lost_labels(
     let contract = &reader.contract.binding.contract;
     let has_raw_records = from.has_raw_records;
     let matching = SourceColumnMatch::of(from.format, source.format);
+
     // Two sheets of a workbook, or two roots of a document, have different cells.
     if matches!((from.format, source.format), (RecordFormat::Shaped(one), RecordFormat::Shaped(other)) if one.is_apart(other))
     {
@@ -329,6 +342,7 @@ fn lost_labels(
     {
         return Vec::new();
     }
+
     let mut found = Vec::new();
     for column in &from.labeled {
         let mut fields = matching.fields(column, contract).into_iter();
@@ -340,6 +354,7 @@ fn lost_labels(
         }) else {
             continue;
         };
+
         let read_as = format!("{}.{}", contract.name, field.name);
         let places = [
             from.place(labeled.file),
@@ -353,6 +368,7 @@ fn lost_labels(
             is_sink,
             places,
         );
+
         if source.path != from.path {
             problem = problem.with_note(match is_sink {
                 true => format!(
@@ -370,6 +386,7 @@ fn lost_labels(
                 .with_note("the scenario's herd allows raw records in the quarantine")
                 .with_help(format!("give `{read_as}` the labels of the scenario's sources, or remove `raw_quarantine` from the herd"));
         }
+
         match matching {
             SourceColumnMatch::ByName => {}
             SourceColumnMatch::ByPosition => {
@@ -394,12 +411,14 @@ fn lost_labels(
                     .with_help(format!("read it {same}, or label every field of `{}`", contract.name));
             }
         }
+
         found.push(problem);
         // These problems are the same for every field: one report is enough.
         if !label.is_own() || matching == SourceColumnMatch::Unknown || has_raw_records {
             break;
         }
     }
+
     found
 }
 

@@ -112,6 +112,7 @@ pub fn step_entry(path: &str, def: &StepDef) -> StepEntry {
             .map(|(name, ty)| (name.value.clone(), ty.value.clone()))
             .collect()
     };
+
     StepEntry {
         key: StepKey {
             domain: def

@@ -98,6 +98,7 @@ impl RowChoices {
             {
                 return true;
             }
+
             if choice
                 .labels
                 .iter()
@@ -119,6 +120,7 @@ impl RowChoices {
             }
             !choice.labels.is_empty()
         });
+
         is_used
     }
 
@@ -136,6 +138,7 @@ impl RowChoices {
         if contract.references.is_empty() && cols.iter().all(|col| !col.is_sensitive()) {
             return;
         }
+
         let is_enforced =
             |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) == OnFail::Quarantine;
         let value = |names: &[String]| {
@@ -146,6 +149,7 @@ impl RowChoices {
                 .for_each(|col| labels.merge(&col.value));
             labels
         };
+
         for key in contract.keys.iter().filter(|key| is_enforced(key.on_fail)) {
             let mut labels = value(key.order.as_slice());
             // A key of one field is a rule of this field, see below.
@@ -161,6 +165,7 @@ impl RowChoices {
                 labels,
             );
         }
+
         for reference in contract
             .references
             .iter()
@@ -178,6 +183,7 @@ impl RowChoices {
             }
             self.add(place.clone(), what, labels);
         }
+
         let input = schema(cols);
         for rule in contract
             .rules
@@ -194,6 +200,7 @@ impl RowChoices {
                 );
             }
         }
+
         for field in &contract.fields {
             let Some(col) =
                 find(cols, &field.name).filter(|col| !has_known_rules(ctx, contract, field, col))
@@ -308,6 +315,7 @@ pub(super) fn enforced_rules(contract: &Contract, field: &Field) -> EnforcedRule
         format,
         ..
     } = &field.rules;
+
     let limits = [range, length]
         .into_iter()
         .flatten()
@@ -318,10 +326,12 @@ pub(super) fn enforced_rules(contract: &Contract, field: &Field) -> EnforcedRule
         .map(|(_, on_fail)| *on_fail);
     let values = field.ty.has_enum().then_some(field.rules.enumeration);
     let mut of_value = limits.chain(forms).chain(values);
+
     let unique: Vec<&Key> = unique_rules(contract, field)
         .filter(|(_, on_fail)| *on_fail == OnFail::Quarantine)
         .map(|(key, _)| key)
         .collect();
+
     EnforcedRules {
         of_value: of_value.any(is_enforced),
         is_unique: !unique.is_empty(),
@@ -354,6 +364,7 @@ pub(crate) fn choices_of_switches(
                 labels,
             );
         }
+
         let is_when = matches!(sink.route, SinkRoute::When(_));
         all.push(
             input
@@ -363,6 +374,7 @@ pub(crate) fn choices_of_switches(
                 .unwrap_or_default(),
         );
     }
+
     for ((sink, input), choices) in checker.scenario.sinks.iter().zip(inputs).zip(&mut all) {
         if let Some(every) = input
             .and_then(|at| by_view.get(&at))
@@ -371,6 +383,7 @@ pub(crate) fn choices_of_switches(
             choices.merge(every);
         }
     }
+
     all
 }
 
@@ -390,6 +403,7 @@ pub(crate) fn add_alerts(
     });
     let words: BTreeSet<&str> = asserts.collect();
     let asserted = |view: &&ScenarioView| words.contains(view.name.as_str());
+
     let mut ages = RowChoices::default();
     for (source, view) in scenario.sources.iter().zip(&checker.views) {
         let entry = checker.ctx.contract_of(&source.args);
@@ -404,6 +418,7 @@ pub(crate) fn add_alerts(
             .iter()
             .for_each(|col| ages.add(view.place.clone(), "`@freshness`", col.value.clone()));
     }
+
     for alert in &scenario.alerts {
         let (tells_quarantined, tells_asserted) = match alert.on.value {
             AlertEvent::Drift => continue,
@@ -413,6 +428,7 @@ pub(crate) fn add_alerts(
             AlertEvent::Failure => (!scenario.quality.is_empty(), true),
             AlertEvent::Any => (true, true),
         };
+
         let mut rows = if tells_quarantined {
             checker.quarantined.clone()
         } else {
@@ -430,6 +446,7 @@ pub(crate) fn add_alerts(
             .filter(|_| tells_asserted)
             .filter(asserted)
             .for_each(|view| rows.merge(&view.rows));
+
         // Only counts leave, so the classification of a whole dataset does not matter.
         shown.add(
             &rows,
@@ -437,6 +454,7 @@ pub(crate) fn add_alerts(
             Some(Classification::Restricted),
             &alert.to.value,
         );
+
         let sources = if alert.on.value == AlertEvent::Invalid {
             checker.set_aside.clone()
         } else {
@@ -455,6 +473,7 @@ pub(crate) fn add_alerts(
             },
         ));
     }
+
     all
 }
 
@@ -514,6 +533,7 @@ impl ShownChoices {
             if fields.is_empty() {
                 continue;
             }
+
             match self
                 .0
                 .iter_mut()

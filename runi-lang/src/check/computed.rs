@@ -62,6 +62,7 @@ pub(super) fn shown_of_computed<'f>(
             writer,
         })
     };
+
     let mut open: Vec<ComputedColumn<'f>> = all
         .iter()
         .flat_map(|sink| {
@@ -74,6 +75,7 @@ pub(super) fn shown_of_computed<'f>(
     if open.is_empty() {
         return Vec::new();
     }
+
     let readers = readers(scenarios, sinks);
     let mut found = LeakCollector::default();
     let mut seen = BTreeSet::new();
@@ -86,6 +88,7 @@ pub(super) fn shown_of_computed<'f>(
         )) {
             continue;
         }
+
         for (at, source) in readers.get(&column.sink.id).into_iter().flatten() {
             let (Some((file, facts)), Some(entry)) = (
                 scenarios.get(*at),
@@ -93,6 +96,7 @@ pub(super) fn shown_of_computed<'f>(
             ) else {
                 continue;
             };
+
             let contract_of_reader = &entry.binding.contract;
             for field in fields_read(column.sink.facts, column.column, source, contract_of_reader) {
                 let read = ComputedColumnRead {
@@ -126,6 +130,7 @@ pub(super) fn shown_of_computed<'f>(
             }
         }
     }
+
     found.diagnostics
 }
 
@@ -168,11 +173,13 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         let shows = |rows: &SinkRows| {
             rows.sources.contains(&self.source.view) && !rows.held.contains_key(&name)
         };
+
         let rule = self.new_rule(contract);
         let sets_aside = |rows: &SinkRows| rule.is_some() && (rows.is_quarantine || shows(rows));
         let is_chosen = |rows: &SinkRows| {
             shows(rows) && rows.presences.iter().any(|shown| self.is_shown(shown))
         };
+
         let by_presence = format!("whether `{name}` has a value");
         let what = [
             (
@@ -181,6 +188,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
             ),
             (by_presence, &is_chosen),
         ];
+
         for (what, is_shown) in what {
             let targets: Vec<String> = self
                 .facts
@@ -279,6 +287,7 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         if self.source.contract == sink.facts.contract && self.field.name == column.name {
             return None;
         }
+
         let written = sink.facts.contract.as_deref().and_then(contract)?;
         let contract_of_sink = &written.binding.contract;
         let written = contract_of_sink.field(&column.name)?;
@@ -286,11 +295,13 @@ impl<'f> ComputedColumnRead<'_, 'f> {
         if !is_readable && self.field.ty != written.ty {
             return Some(format!("the type of `{}`", self.name()));
         }
+
         let EnforcedRules {
             of_value,
             is_unique,
             is_required,
         } = enforced_rules(self.contract, self.field);
+
         // Which values are equal can tell more than the field itself: who is in the same group.
         let is_telling = !is_readable || is_unique;
         let has_new_rules = (of_value || is_unique)

@@ -66,6 +66,7 @@ pub(crate) fn check_sink_columns(
     place: &Place,
 ) {
     check_schema(ctx, cols, entry, place);
+
     let contract = &entry.binding.contract;
     for field in contract
         .fields
@@ -93,6 +94,7 @@ pub(crate) fn apply_step_contract(
     place: &Place,
 ) {
     check_schema(ctx, cols, entry, place);
+
     let contract = &entry.binding.contract;
     for field in &contract.fields {
         let Some(col) =
@@ -103,6 +105,7 @@ pub(crate) fn apply_step_contract(
         if col.column.nullable && is_never_null(contract, &field.name) {
             col.column.nullable = false;
         }
+
         let mut sources: Vec<&str> = col
             .origins
             .keys()
@@ -111,6 +114,7 @@ pub(crate) fn apply_step_contract(
         if sources.is_empty() {
             sources.push("");
         }
+
         let mut labels = PrivacyLabels::default();
         sources
             .into_iter()

@@ -93,6 +93,7 @@ impl ContractChecker<'_, '_> {
                 &field.name,
             ));
         }
+
         let mut uniques = 0;
         for key in &self.contract.keys {
             let tag = if key.primary {
@@ -101,6 +102,7 @@ impl ContractChecker<'_, '_> {
                 uniques += 1;
                 numbered("@unique", uniques)
             };
+
             for column in key
                 .columns
                 .iter()
@@ -113,6 +115,7 @@ impl ContractChecker<'_, '_> {
             });
             self.order(key, &tag);
         }
+
         for (i, renamed) in self.contract.renamed.iter().enumerate() {
             let tag = numbered("@renamed_from", i + 1);
             if self.contract.field(&renamed.to).is_none() {
@@ -177,9 +180,11 @@ impl ContractChecker<'_, '_> {
                 expected,
             ))
         };
+
         if field.ty == DataType::Unknown {
             return;
         }
+
         if let Some(range) = &field.rules.range {
             if field.ty.is_ordered() {
                 self.bounds("range", range, &field.ty, tag("range"));
@@ -194,6 +199,7 @@ impl ContractChecker<'_, '_> {
                 wrong_type("length", "text");
             }
         }
+
         if let Some((pattern, _)) = &field.rules.matches {
             if !field.ty.is_textual() {
                 wrong_type("matches", "text");
@@ -210,6 +216,7 @@ impl ContractChecker<'_, '_> {
                     .emit(contracts::bad_pattern(tag("matches"), pattern, &why));
             }
         }
+
         if let Some((format, _)) = &field.rules.format {
             if !FORMATS.contains(&format.as_str()) {
                 let known: Vec<String> = FORMATS.iter().map(|name| (*name).to_owned()).collect();
@@ -219,6 +226,7 @@ impl ContractChecker<'_, '_> {
                 wrong_type("format", "text");
             }
         }
+
         if field.rules.enumeration.is_some() && !field.ty.has_enum() {
             wrong_type("enum_policy", "an `enum(…)`");
         }
@@ -229,6 +237,7 @@ impl ContractChecker<'_, '_> {
                 &field.name,
             );
         }
+
         if let Some(default) = &field.default {
             self.default(default, field, tag("default"));
         }
@@ -243,6 +252,7 @@ impl ContractChecker<'_, '_> {
         if field.sensitivity.access.is_empty() {
             return;
         }
+
         let herds = self
             .ctx
             .lookup
@@ -252,6 +262,7 @@ impl ContractChecker<'_, '_> {
         let roles: BTreeSet<String> = herds
             .flat_map(|herd| herd.roles.keys().cloned().collect::<Vec<_>>())
             .collect();
+
         for role in field
             .sensitivity
             .access
@@ -283,6 +294,7 @@ impl ContractChecker<'_, '_> {
                 is_valid = false;
             }
         }
+
         if let (Some(min), Some(max), true) = (&range.min, &range.max, is_valid) {
             let order = literal::compare(min, max, ty);
             if order.is_some_and(|order| order.is_gt() || (order.is_eq() && range.exclusive)) {
@@ -349,6 +361,7 @@ impl ContractChecker<'_, '_> {
         {
             return;
         }
+
         let schema = self.contract.schema();
         for (i, rule) in self.contract.rules.iter().enumerate() {
             let place = self.place(&format!("rule/{i}/sql"));
@@ -382,6 +395,7 @@ impl ContractChecker<'_, '_> {
                 self.unknown_field(&tag, &reference.column, self.contract);
                 continue;
             };
+
             self.compared(&tag, "references", &field.name);
             let entry;
             let target = match self
@@ -400,6 +414,7 @@ impl ContractChecker<'_, '_> {
                     &entry.binding.contract
                 }
             };
+
             match target.field(&reference.target) {
                 None => self.unknown_field(&tag, &reference.target, target),
                 Some(other) if !is_interchangeable(&field.ty, &other.ty) => {

@@ -59,8 +59,10 @@ pub(crate) fn check_extras(
             origin: checker.origin(tag.range),
         }),
     };
+
     check_examples(checker, sinks);
     check_prose(checker, sinks);
+
     let denies_inference = checker.herd().is_some_and(|herd| herd.denies_inference);
     std::mem::take(&mut sinks.choices).report(checker.ctx, denies_inference);
     extras
@@ -91,6 +93,7 @@ fn quality(checker: &ScenarioChecker<'_, '_>) -> Vec<QualityNode> {
             // Sources are the first nodes, in the order of their views.
             of = u32::try_from(at).ok().map(NodeId);
         }
+
         nodes.push(QualityNode {
             of,
             max_invalid: quality.max_invalid.as_ref().map(|share| share.value),
@@ -98,6 +101,7 @@ fn quality(checker: &ScenarioChecker<'_, '_>) -> Vec<QualityNode> {
             origin: checker.origin(quality.range),
         });
     }
+
     nodes
 }
 
@@ -131,12 +135,14 @@ fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &AlertTag) -> Option<Aler
     let environment = ctx.lookup.environment();
     let place = ctx.place(alert.to.range);
     let to = alert.to.value.as_str();
+
     let named = environment.alerts.get(to);
     if named.is_none() && !to.contains(['/', '.']) {
         let known: Vec<String> = environment.alerts.keys().cloned().collect();
         ctx.emit(unknown_alert_target(place, to, &environment.name, &known));
         return None;
     }
+
     let mut target = ctx.interpolate(named.map_or(to, String::as_str), &place)?;
     if !target.starts_with("http://") && !target.starts_with("https://") {
         if let Some(scheme) = scheme(&target) {
@@ -159,6 +165,7 @@ fn alert(checker: &mut ScenarioChecker<'_, '_>, alert: &AlertTag) -> Option<Aler
         }
         checker.facts.alerts.push((target.clone(), place.at));
     }
+
     Some(AlertNode {
         on: alert.on.value,
         target,
@@ -174,6 +181,7 @@ fn golden(
     let ctx = checker.ctx;
     let sources = checker.source_names();
     let errors_before = ctx.error_count();
+
     // Each source whose rows come from a file, and the file.
     let mut files: Vec<(Spanned<String>, Spanned<String>)> = Vec::new();
     if let Some(input) = &golden.input {
@@ -191,6 +199,7 @@ fn golden(
             Spanned::new(path.value.as_str().to_owned(), path.range),
         ));
     }
+
     let interval = of_tests(checker.scenario);
     let in_tests =
         |path: String| interval.map_or_else(|| path.clone(), |interval| interval.in_path(&path));
@@ -211,6 +220,7 @@ fn golden(
         checker.require(RequirementKind::GoldenInput, path.clone(), place);
         inputs.push((source.value, path));
     }
+
     let place = ctx.place(golden.output.range);
     let output = ctx
         .interpolate(&golden.output.value, &place)
@@ -221,6 +231,7 @@ fn golden(
         .goldens
         .push((normalize_path(&output), place.at.clone()));
     checker.require(RequirementKind::Golden, output.clone(), place);
+
     let sink = match golden.args.named("sink") {
         Some(sink) => {
             let name = sink.value.as_str();
@@ -239,11 +250,13 @@ fn golden(
             first.map_or_else(|| "invalid".to_owned(), |sink| sink.name.clone())
         }
     };
+
     // Synthetic rows are made up, so their golden shows nothing about real ones.
     if checker.scenario.synthetic.is_none() || !inputs.is_empty() {
         check_golden_leak(checker, golden, sinks, &sink, &inputs);
         add_golden_rows(checker, sinks, &sink, &inputs, &output);
     }
+
     let mode = golden_mode::mode(checker, golden, sinks, &sink);
     let before = golden_mode::before(checker, golden, sinks, &sink, &in_tests);
     let before_span = golden
@@ -257,6 +270,7 @@ fn golden(
             .map(|(path, place)| (position, normalize_path(path), place.at)),
     );
     checker.facts.golden_reads.extend(reads);
+
     (ctx.error_count() == errors_before).then(|| GoldenNode {
         inputs,
         output,
@@ -303,6 +317,7 @@ fn check_golden_leak(
             );
         }
     }
+
     let columns_of = |is_wanted: &dyn Fn(&str) -> bool| -> Vec<String> {
         let columns: BTreeSet<&String> = shown
             .iter()
@@ -311,12 +326,14 @@ fn check_golden_leak(
             .collect();
         columns.into_iter().cloned().collect()
     };
+
     let place = checker.ctx.place(golden.range);
     let real = columns_of(&|source| !inputs.iter().any(|(name, _)| name == source));
     if !real.is_empty() {
         checker.ctx.emit(golden_leak(place, sink, &real));
         return;
     }
+
     // Whether the files of the test have real rows is checked when all scenarios are known.
     let chosen = rows_of(checker, sinks, sink).labels();
     for (source, path) in inputs {
@@ -326,6 +343,7 @@ fn check_golden_leak(
             .filter(|chosen| chosen.field.view == *source)
             .map(|chosen| chosen.field.name.clone())
             .collect();
+
         let at = checker
             .views
             .iter()
@@ -396,6 +414,7 @@ fn check_examples(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks) {
                 None => report_unknown_source(checker, name),
             }
         }
+
         for table in &example.output {
             let Some(name) = table.name.as_ref().filter(|name| name.value != "invalid") else {
                 continue;
@@ -466,6 +485,7 @@ fn check_name(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, code: &Sp
     if !is_name || checker.views.iter().any(|view| view.is_broken) {
         return;
     }
+
     let is_known = checker
         .views
         .iter()
@@ -478,6 +498,7 @@ fn check_name(checker: &ScenarioChecker<'_, '_>, sinks: &CheckedSinks, code: &Sp
             .any(|step| step.name.value == name)
         || is_contract_or_field(checker, name)
         || ctx.lookup.herd(name).is_some();
+
     if !is_known {
         let mut known: Vec<String> = checker.views.iter().map(|view| view.name.clone()).collect();
         known.extend(checker.views.iter().flat_map(|view| names(&view.cols)));
@@ -523,6 +544,7 @@ fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<S
         // An unclosed backtick is already an error.
         return None;
     }
+
     let text = text
         .rsplit_once(": ")
         .map_or(text, |(_, end)| end)
@@ -533,9 +555,11 @@ fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<S
             .iter()
             .any(|operator| text.to_lowercase().contains(operator))
     };
+
     if text.len() > MAX_LINE || !has_operator(text) {
         return None;
     }
+
     let is_valid = |condition: &str, view: &ScenarioView| {
         let typed = checker
             .ctx
@@ -543,6 +567,7 @@ fn condition_in_prose(checker: &ScenarioChecker<'_, '_>, text: &str) -> Option<S
             .expr(condition, &schema(&view.cols), &Bindings::new());
         typed.is_ok_and(|typed| typed.ty == DataType::Boolean && !typed.reads.is_empty())
     };
+
     let words = text.match_indices(' ').map(|(at, _)| at + 1);
     let mut ends = std::iter::once(0)
         .chain(words)

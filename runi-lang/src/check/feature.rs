@@ -27,11 +27,13 @@ pub fn check_feature(
     let ctx = CheckContext::new(path, lookup, engine);
     let mut checked = CheckedFeature::default();
     check_steps(&ctx, file);
+
     for scenario in &file.scenarios {
         let errors_before = ctx.error_count();
         let mut checker = ScenarioChecker::run(&ctx, file, scenario, false, &|_| 0);
         let mut sinks = check_sinks(&mut checker);
         let _ = check_extras(&mut checker, &mut sinks);
+
         let raw_columns = raw_columns(&checker);
         let denies_inference = checker.herd().is_some_and(|herd| herd.denies_inference);
         let follows_table = super::followers::follows_table(&checker);
@@ -39,6 +41,7 @@ pub fn check_feature(
             denies_inference,
             ..checker.facts
         };
+
         for (source, endpoint) in scenario.sources.iter().zip(&checker.endpoints) {
             let labeled = ctx
                 .contract_of(&source.args)
@@ -52,6 +55,7 @@ pub fn check_feature(
                     ..facts
                 }));
         }
+
         for (sink, checked_sink) in scenario.sinks.iter().zip(sinks.sinks) {
             let raw_columns = raw_columns
                 .as_ref()
@@ -60,6 +64,7 @@ pub fn check_feature(
             if let Some(contract) = ctx.contract_of(&sink.args) {
                 labeled.extend(columns_of_sink(&contract, &checked_sink));
             }
+
             let facts_of_sink = endpoint_facts(&sink.args, &checked_sink.endpoint, labeled);
             let CheckedSink {
                 presences,
@@ -84,12 +89,14 @@ pub fn check_feature(
                 ..sink
             }));
         }
+
         facts.contracts.sort();
         facts.contracts.dedup();
         facts.is_valid = ctx.error_count() == errors_before;
         checked.scenarios.push(facts);
         checked.requirements.extend(checker.requirements);
     }
+
     let written: BTreeSet<&str> = checked
         .scenarios
         .iter()
@@ -98,6 +105,7 @@ pub fn check_feature(
     checked
         .requirements
         .retain(|requirement| !written.contains(requirement.value.as_str()));
+
     checked.diagnostics = ctx.finish();
     checked
 }
@@ -178,12 +186,14 @@ pub fn build_pipelines(
         let mut checker = ScenarioChecker::run(&ctx, file, scenario, true, line_of);
         let mut sinks = check_sinks(&mut checker);
         let extras = check_extras(&mut checker, &mut sinks);
+
         if ctx.error_count() > 0
             || checker.nodes.is_empty()
             || checker.views.iter().any(|view| view.is_broken)
         {
             continue;
         }
+
         pipelines.push(Pipeline {
             version: DocumentVersion,
             feature: file
@@ -233,5 +243,6 @@ pub fn build_pipelines(
             synthetic: extras.synthetic,
         });
     }
+
     pipelines
 }

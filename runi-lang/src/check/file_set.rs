@@ -123,6 +123,7 @@ fn tokens(pattern: &str) -> Vec<GlobToken> {
             tokens.push(GlobToken::DoubleStar);
             break;
         }
+
         tokens.push(match c {
             '*' if chars.peek() == Some(&'*') => {
                 while chars.next_if_eq(&'*').is_some() {}
@@ -143,6 +144,7 @@ fn tokens(pattern: &str) -> Vec<GlobToken> {
             c => GlobToken::Char(c),
         });
     }
+
     tokens
 }
 
@@ -151,6 +153,7 @@ fn intersect(a: &[GlobToken], b: &[GlobToken]) -> bool {
     let width = b.len() + 1;
     let mut visited = vec![false; (a.len() + 1) * width];
     let mut queue = vec![(0, 0)];
+
     while let Some((i, j)) = queue.pop() {
         match visited.get_mut(i * width + j) {
             Some(visited) if !*visited => *visited = true,
@@ -179,6 +182,7 @@ fn intersect(a: &[GlobToken], b: &[GlobToken]) -> bool {
             _ => {}
         }
     }
+
     false
 }
 

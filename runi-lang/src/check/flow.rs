@@ -63,6 +63,7 @@ impl StepFlow {
             .views
             .iter_mut()
             .for_each(|(name, cols)| label(cols, name));
+
         let mut columns = passed
             .input
             .iter()
@@ -70,6 +71,7 @@ impl StepFlow {
         if columns.any(|col| col.column.ty == DataType::Unknown) {
             return None;
         }
+
         let (cols, choices, is_broken) = match select(&def.body) {
             Some(sql) => {
                 passed.views.push(("input".to_owned(), passed.input));
@@ -94,6 +96,7 @@ impl StepFlow {
                 (written, rows.choices, rows.is_broken)
             }
         };
+
         if is_broken || ctx.error_count() > 0 {
             return None;
         }

@@ -56,6 +56,7 @@ fn random_function(rows: &RowsNode) -> Option<&'static str> {
             RowAction::Rename(_) | RowAction::DropColumns(_) | RowAction::KeepColumns(_) => {}
         }
     }
+
     let outside_of_strings = texts.into_iter().flat_map(|sql| sql.split('\'').step_by(2));
     let mut calls = outside_of_strings
         .flat_map(|sql| sql.split_inclusive('('))
@@ -80,6 +81,7 @@ fn problems(
     if let Some(problem) = step_problem(checker) {
         return vec![problem];
     }
+
     let scenario = checker.scenario;
     let (Some(source), Some(NodeKind::Source(node))) =
         (scenario.sources.first(), node_kind(checker, 0))
@@ -89,9 +91,11 @@ fn problems(
     let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else {
         return Vec::new();
     };
+
     if let Some((message, help)) = contract_problem(contract) {
         return vec![(source.range, message, help)];
     }
+
     let mut problems = Vec::new();
     for ((sink, checked), input) in scenario.sinks.iter().zip(sinks).zip(inputs) {
         let Some(node) = checked
@@ -128,6 +132,7 @@ fn step_problem(checker: &ScenarioChecker<'_, '_>) -> Option<(TextRange, String,
     let problem = |range: TextRange, message: &str, help: &str| {
         Some((range, message.to_owned(), help.to_owned()))
     };
+
     if let Some(second) = scenario.sources.get(1) {
         return problem(
             second.range,
@@ -142,6 +147,7 @@ fn step_problem(checker: &ScenarioChecker<'_, '_>) -> Option<(TextRange, String,
             APART,
         );
     }
+
     if let Some((step, _)) = scenario
         .steps
         .iter()
@@ -154,6 +160,7 @@ fn step_problem(checker: &ScenarioChecker<'_, '_>) -> Option<(TextRange, String,
             APART,
         );
     }
+
     for (step, view) in scenario.steps.iter().zip(&checker.step_views) {
         if let Some(NodeKind::Rows(rows)) = node_kind(checker, *view)
             && let Some(function) = random_function(rows)
@@ -168,6 +175,7 @@ fn step_problem(checker: &ScenarioChecker<'_, '_>) -> Option<(TextRange, String,
             );
         }
     }
+
     None
 }
 
@@ -184,6 +192,7 @@ fn contract_problem(contract: &Contract) -> Option<(String, String)> {
             format!("add `{DELETED_FIELD}  boolean  @required` to `{name}`"),
         ));
     }
+
     if let Some(key) = contract.unique_columns().next() {
         let key = key.join(", ");
         let message = format!(
@@ -196,6 +205,7 @@ fn contract_problem(contract: &Contract) -> Option<(String, String)> {
             ),
         ));
     }
+
     None
 }
 
@@ -216,6 +226,7 @@ fn sink_problem(
         .contract
         .iter()
         .flat_map(|binding| binding.contract.unique_columns());
+
     let (message, help) = if !deleted.is_some_and(|col| {
         col.origins
             .keys()

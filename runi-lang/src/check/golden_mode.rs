@@ -55,6 +55,7 @@ pub(super) fn mode(
         .map(|sink| sink.columns.as_slice())
         .unwrap_or_default();
     let known: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
+
     let span_of = |name: &str| {
         ctx.place(
             golden
@@ -63,6 +64,7 @@ pub(super) fn mode(
                 .map_or(golden.range, |value| value.range),
         )
     };
+
     let names = |argument: &str| -> Vec<String> {
         let Some(value) = setting(checker, golden, argument) else {
             return Vec::new();
@@ -81,6 +83,7 @@ pub(super) fn mode(
         }
         names
     };
+
     let mut mode = GoldenMode {
         key: names("key"),
         columns: names("columns"),
@@ -114,6 +117,7 @@ pub(super) fn mode(
             help,
         ));
     }
+
     match setting(checker, golden, "order").map(|order| order.value.as_str()) {
         None | Some("any") => {}
         Some("strict") if setting(checker, golden, "before").is_some() => {
@@ -130,6 +134,7 @@ pub(super) fn mode(
             "write `order=strict` or `order=any`",
         )),
     }
+
     if let Some(value) = setting(checker, golden, "tolerance")
         .filter(|_| !columns.is_empty() || is_of_run(sinks, sink))
     {
@@ -141,6 +146,7 @@ pub(super) fn mode(
             &ctx.place(value.range),
         );
     }
+
     mode
 }
 
@@ -155,6 +161,7 @@ fn add_tolerances(
     let (sink, columns) = sink;
     let reject =
         |message: String, help: &str| checker.ctx.emit(bad_argument(place.clone(), message, help));
+
     let mut seen = BTreeSet::new();
     for item in text.split(',') {
         let (name, tolerance) = match Tolerance::with_column(item) {
@@ -166,6 +173,7 @@ fn add_tolerances(
                 );
             }
         };
+
         let is_time = matches!(tolerance, Tolerance::Time(_));
         if !seen.insert((name, is_time)) {
             return reject(
@@ -176,6 +184,7 @@ fn add_tolerances(
                 "name its column: `price: 0.01`",
             );
         }
+
         if let Some(name) = name
             .filter(|name| !columns.is_empty() && columns.iter().all(|column| column.name != *name))
         {
@@ -184,6 +193,7 @@ fn add_tolerances(
                 .ctx
                 .emit(unknown_column(place.clone(), name, sink, &known));
         }
+
         let fits = |column: &&SinkColumn| {
             let has_type = match column.ty {
                 DataType::Timestamp { .. } | DataType::Time => is_time,
@@ -209,6 +219,7 @@ fn add_tolerances(
                 help,
             );
         }
+
         for column in fitting {
             if name.is_some() || !mode.tolerances.contains_key(&column.name) {
                 mode.tolerances.insert(column.name.clone(), tolerance);
@@ -229,6 +240,7 @@ pub(super) fn before(
     let value = setting(checker, golden, "before")?;
     let place = ctx.place(value.range);
     let path = in_tests(ctx.interpolate(value.value.as_str(), &place)?);
+
     let node = data_sink(sinks, sink);
     let mut sources = checker.scenario.sources.iter();
     let is_read = sources.any(|source| {
@@ -243,6 +255,7 @@ pub(super) fn before(
         ));
         return None;
     }
+
     checker.require(RequirementKind::GoldenInput, path.clone(), place.clone());
     // The rows of the file stay in the table and reach the golden, so none of them may be real.
     let format =

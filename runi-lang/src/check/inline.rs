@@ -42,10 +42,12 @@ impl<'w> ScenarioChecker<'w, '_> {
         if let Some(sql) = select(&def.body) {
             return self.inline_select(entry, &def, sql, applied, input, on_fail);
         }
+
         let bindings = [applied.bindings.clone(), self.ctx.functions(def.body.sql())].concat();
         let input = self.views.get(input)?;
         let muted = self.ctx.muted(&entry.key.path);
         let mut rows = type_rows(&muted, &input.cols, &def.body, &bindings, on_fail);
+
         for col in &applied.cols {
             let Some(typed) = find(&rows.cols, &col.column.name) else {
                 continue;
@@ -56,6 +58,7 @@ impl<'w> ScenarioChecker<'w, '_> {
                 cast_last_assignment(&mut rows.actions, &col.column.name, &col.column.ty);
             }
         }
+
         Some(rows_node(
             rows,
             input.node,
@@ -107,6 +110,7 @@ impl<'w> ScenarioChecker<'w, '_> {
                 }
             }
         }
+
         let views: Vec<(String, Vec<TracedColumn>)> = passed
             .iter()
             .map(|view| {
@@ -116,11 +120,13 @@ impl<'w> ScenarioChecker<'w, '_> {
                 )
             })
             .collect();
+
         let muted = self.ctx.muted(&entry.key.path);
         let bindings = [applied.bindings.clone(), self.ctx.functions(def.body.sql())].concat();
         let typed = type_select(&muted, &views, &def.body, sql, &bindings, on_fail, &|_| {
             false
         });
+
         let read = passed
             .iter()
             .zip(&views)
@@ -133,6 +139,7 @@ impl<'w> ScenarioChecker<'w, '_> {
                 )
             })
             .collect();
+
         Some(NodeKind::Query(QueryNode {
             sql: sql.text.clone(),
             uses: Some(entry.key.display()),
@@ -156,6 +163,7 @@ impl<'w> ScenarioChecker<'w, '_> {
         if visible.len() == cols.len() && casts.is_empty() {
             return input;
         }
+
         let (name, offset) = self.nodes.get(input.index()).map_or(("input", 0), |node| {
             (node.name.as_str(), node.origin.offset)
         });
@@ -166,6 +174,7 @@ impl<'w> ScenarioChecker<'w, '_> {
         if !casts.is_empty() {
             actions.push(RowAction::Assign(casts));
         }
+
         self.add_node(
             name,
             visible,

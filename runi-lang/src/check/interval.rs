@@ -51,12 +51,14 @@ pub(crate) fn check_kept_rows(
     let Some(location) = &endpoint.location else {
         return;
     };
+
     // A stream has its own rules for sinks.
     let has_since = checker.streaming.is_none()
         && checker
             .endpoints
             .iter()
             .any(|source| source.since.is_some());
+
     // With `type=previous`, the new rows can contain the earlier ones.
     let mut previous = checker
         .endpoints
@@ -71,6 +73,7 @@ pub(crate) fn check_kept_rows(
                 .as_ref()
                 .is_some_and(|read| read.path == location.path)
         });
+
     match &checker.scenario.interval {
         Some(unit) if replaces && of_any_interval(&location.path) == location.path => {
             checker.ctx.emit(overwritten_interval(place.clone(), unit.value.as_str(), &location.path));
@@ -99,6 +102,7 @@ pub(crate) fn check_replaced(
     ) else {
         return;
     };
+
     let names_time = |name: &str| {
         let names_day =
             ["dt", "ds"].contains(&name) || name.contains("date") || name.contains("day");
@@ -112,6 +116,7 @@ pub(crate) fn check_replaced(
         // A number or a text can stand for a time, too.
         _ => !col.is_unchanged() || names_time(&col.column.name.to_lowercase()),
     };
+
     let is_shared = !by.is_empty()
         && by
             .iter()
@@ -157,6 +162,7 @@ pub(crate) fn check_zones<'c>(
     }) {
         return;
     }
+
     let text = token_form(&sql.text);
     let tokens: Vec<&str> = text.split('\u{1f}').collect();
     let mut zoned = columns.filter_map(|column| match &column.ty {
@@ -165,6 +171,7 @@ pub(crate) fn check_zones<'c>(
         } if zone != "UTC" => Some((&column.name, zone)),
         _ => None,
     });
+
     let warning = zoned.find_map(|(name, zone)| {
         let bound = tokens.windows(3).find_map(|tokens| match *tokens {
             [

@@ -140,6 +140,7 @@ impl<'f> LabeledSinks<'f> {
                 by_path.entry(fold_case(&path)).or_default().push(sink);
             }
         }
+
         Self {
             links,
             by_path,
@@ -156,6 +157,7 @@ impl<'f> LabeledSinks<'f> {
         if self.by_path.is_empty() {
             return Vec::new();
         }
+
         let mut found = Vec::new();
         self.add_at_or_below(
             &self.links.resolve(source.files()),
@@ -165,6 +167,7 @@ impl<'f> LabeledSinks<'f> {
         if is_glob(source.files()) {
             self.add_matching(source.files(), source.format, &mut found);
         }
+
         if !self.by_pattern.is_empty() {
             let read = file_sets(source, self.links);
             let overlaps = |written: &FileSet| read.iter().any(|(_, read)| read.overlaps(written));
@@ -175,6 +178,7 @@ impl<'f> LabeledSinks<'f> {
                     .map(|(_, sink)| sink),
             );
         }
+
         found.sort_by_key(|sink| sink.id);
         found.dedup_by_key(|sink| sink.id);
         found
@@ -191,6 +195,7 @@ impl<'f> LabeledSinks<'f> {
         if format == RecordFormat::Delta {
             return;
         }
+
         let prefix = directory_prefix(&fold_case(path));
         for (written, sinks) in self
             .by_path
@@ -206,6 +211,7 @@ impl<'f> LabeledSinks<'f> {
                     .filter(|sink| is_table(sink) || format.has_file(written)),
             );
         }
+
         for (link, target) in self.links.links_below(path) {
             if format.has_file(&link) {
                 self.add_at(&fold_case(&target), found);
@@ -236,6 +242,7 @@ impl<'f> LabeledSinks<'f> {
         let Some(glob) = matcher(&pattern) else {
             return;
         };
+
         let literal = literal_prefix(&pattern);
         let table_globs = table_globs(&pattern);
         for (written, sinks) in &self.by_path {
@@ -245,6 +252,7 @@ impl<'f> LabeledSinks<'f> {
             if !is_inside && !written.starts_with(literal) {
                 continue;
             }
+
             let is_match = glob.is_match(written);
             let may_match_in_table =
                 || is_inside || table_globs.iter().any(|glob| glob.is_match(written));
@@ -256,6 +264,7 @@ impl<'f> LabeledSinks<'f> {
             };
             found.extend(sinks.iter().filter(is_read));
         }
+
         for (link, target) in self.links.links_below(&base) {
             if glob.is_match(fold_case(&link)) {
                 self.add_at(&fold_case(&target), found);
@@ -304,6 +313,7 @@ impl<'f> LabeledSources<'f> {
         if self.sources.is_empty() {
             return Vec::new();
         }
+
         let mut ids = Vec::new();
         for (start, files) in file_sets(source, self.links) {
             let mut add_overlapping = |others: &[(usize, FileSet)]| {
@@ -314,6 +324,7 @@ impl<'f> LabeledSources<'f> {
                         .map(|(id, _)| *id),
                 );
             };
+
             let parents: BTreeSet<&str> =
                 parents(&start).chain([".", "/", start.as_str()]).collect();
             parents
@@ -324,6 +335,7 @@ impl<'f> LabeledSources<'f> {
                 ids.extend(self.by_path.get(&start).into_iter().flatten());
                 continue;
             }
+
             let prefix = directory_prefix(&start);
             let below = self
                 .by_directory
@@ -332,6 +344,7 @@ impl<'f> LabeledSources<'f> {
             below
                 .filter(|(other, _)| !parents.contains(other.as_str()))
                 .for_each(|(_, others)| add_overlapping(others));
+
             let paths = self
                 .by_path
                 .range(prefix.clone()..)
@@ -342,6 +355,7 @@ impl<'f> LabeledSources<'f> {
                     .flat_map(|(_, ids)| ids),
             );
         }
+
         ids.sort_unstable();
         ids.dedup();
         ids.into_iter()

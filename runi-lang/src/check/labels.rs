@@ -405,6 +405,7 @@ pub(crate) fn accepts(
 ) -> Result<(), UnprotectedField> {
     let access = &field.sensitivity.access;
     let name = || format!("{}.{}", contract.name, field.name);
+
     match label {
         PrivacyLabel::Pii(category) => {
             if field.sensitivity.pii.as_deref() != Some(category) {

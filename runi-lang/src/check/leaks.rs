@@ -70,6 +70,7 @@ pub(crate) fn check_leaks(
     // The classification of a whole dataset is reported once, not for each column.
     let mut dataset_leak: Option<Diagnostic> = None;
     let mut same_leak: Vec<String> = Vec::new();
+
     for col in cols {
         let name = &col.column.name;
         let field = entry.map(|entry| entry.binding.contract.field(name));
@@ -83,12 +84,14 @@ pub(crate) fn check_leaks(
         if mask == Some(&Mask::Null) {
             continue;
         }
+
         let mut all = col.value.clone();
         all.merge(col.presence());
         let accepts = |label: &PrivacyLabel| match (entry, field.flatten()) {
             (Some(entry), Some(field)) => accepts(&entry.binding.contract, field, label),
             _ => Err(UnprotectedField::NoContract),
         };
+
         shown.presences.extend(all.presences().map(|presence| {
             ShownPresence {
                 of: SourcePresence::from(presence),
@@ -100,9 +103,11 @@ pub(crate) fn check_leaks(
                     .all(|label| accepts(label).is_ok()),
             }
         }));
+
         if !col.is_sensitive() {
             continue;
         }
+
         let (problem, exposed) = mask_problem(col, mask);
         let labels = if mask.is_some() { col.presence() } else { &all };
         let rejected = exposed
@@ -115,6 +120,7 @@ pub(crate) fn check_leaks(
                     })
                 })
             });
+
         // The rows may depend on a field whose values the readers see anyway.
         if rejected.is_none() && mask.is_none() && col.shows_every_value() {
             shown.unmasked.merge(&all);
@@ -126,6 +132,7 @@ pub(crate) fn check_leaks(
                     .insert(name.clone())
             });
         }
+
         shown.columns.push((
             name.clone(),
             if mask == Some(&Mask::Redact) {
@@ -134,6 +141,7 @@ pub(crate) fn check_leaks(
                 all.clone()
             },
         ));
+
         let Some((influencer, label, why)) = rejected else {
             continue;
         };
@@ -146,6 +154,7 @@ pub(crate) fn check_leaks(
             same_leak.push(name.clone());
         }
     }
+
     if let Some(mut diagnostic) = dataset_leak {
         if !same_leak.is_empty() {
             diagnostic =
@@ -172,6 +181,7 @@ fn mask_problem<'c>(
             .find(|influencer| !col.masks_for(&influencer.field).contains(mask))?;
         Some((shown, shown.field.labels.first()?))
     });
+
     // A mask hides a value only if nobody can put guesses beside it. Encrypted values cannot be compared.
     let open = mask
         .filter(|mask| !matches!(mask, Mask::Redact | Mask::Encrypt))
@@ -179,6 +189,7 @@ fn mask_problem<'c>(
     let compared = open
         .and_then(|_| col.value.iter().next())
         .and_then(|shown| Some((shown, shown.field.labels.first()?)));
+
     let problem = match mask.map(Mask::name) {
         None => MaskProblem::Missing,
         Some(mask) if shown_value.is_none() && compared.is_some() => {
@@ -206,6 +217,7 @@ fn leak(
         .map(|stage| stage.name.as_str())
         .chain([target])
         .collect();
+
     sensitive_leak(
         place.clone(),
         Leak {

@@ -57,6 +57,7 @@ pub fn parse(text: &str, ty: &DataType) -> Result<String, LiteralError> {
     if let Some((min, max)) = ty.integer_bounds() {
         return integer(text, min, max);
     }
+
     match ty {
         DataType::Boolean => match text {
             "true" | "false" => Ok(text.to_owned()),
@@ -148,6 +149,7 @@ fn timestamp(text: &str) -> Result<String, LiteralError> {
     let Some(rest) = text.get(10..).filter(|rest| !rest.is_empty()) else {
         return Ok(text.to_owned());
     };
+
     let rest = rest
         .strip_prefix(['T', ' '])
         .ok_or(LiteralError::MissingTimeSeparator)?;
@@ -157,6 +159,7 @@ fn timestamp(text: &str) -> Result<String, LiteralError> {
         .and_then(|at| clock.split_at_checked(at))
         .unwrap_or((clock, ""));
     time(clock)?;
+
     let is_offset = || {
         let (hours, minutes) = offset.get(1..)?.split_at_checked(2)?;
         time(&format!(
@@ -167,6 +170,7 @@ fn timestamp(text: &str) -> Result<String, LiteralError> {
         ))
         .ok()
     };
+
     if !offset.is_empty() && (rest.ends_with('Z') || is_offset().is_none()) {
         return Err(LiteralError::InvalidOffset);
     }
@@ -283,6 +287,7 @@ mod tests {
         ] {
             assert_eq!(check_default(good, &list), Ok(()), "{good}");
         }
+
         for bad in [
             "",
             "{}",
@@ -294,6 +299,7 @@ mod tests {
         ] {
             assert!(check_default(bad, &list).is_err(), "{bad}");
         }
+
         let map = DataType::Map(Box::new(DataType::Int8), Box::new(DataType::Boolean));
         assert!(
             check_default(r#"{"7": true}"#, &map).is_ok()
@@ -332,6 +338,7 @@ mod tests {
             .is_ok()
         );
         assert!(parse("2021-02-29", &DataType::Date).is_err());
+
         let timestamp = DataType::Timestamp {
             unit: runi_model::types::TimeUnit::Microsecond,
             zone: None,
@@ -350,6 +357,7 @@ mod tests {
                 "{offset}"
             );
         }
+
         assert!(parse("buy", &DataType::Enum(vec!["buy".to_owned()])).is_ok());
     }
 }

@@ -95,6 +95,7 @@ pub(super) fn written_arguments<'a>(
             .entry(key.value.as_str())
             .or_insert((arg.value.value.as_str(), Some(arg.value.range)));
     }
+
     if let Some(rebind) = kind.rebinding(environment, slug, name) {
         if let Some(new_type) = rebind.args.get("type") {
             values.retain(|key, _| kind.is_kept(key, new_type));
@@ -106,6 +107,7 @@ pub(super) fn written_arguments<'a>(
                 .map(|(key, text)| (key.as_str(), (text.as_str(), None))),
         );
     }
+
     values
 }
 
@@ -121,6 +123,7 @@ pub(super) fn written_path(
             .get(key)
             .and_then(|(text, _)| interpolate(text, vars, has_interval).ok())
     };
+
     let of_plugin = value("type").filter(|ty| {
         environment
             .plugins
@@ -130,6 +133,7 @@ pub(super) fn written_path(
     if let Some(connector) = of_plugin {
         return Some(plugin::address(&connector, &value("path")?));
     }
+
     match (value("path"), value("table"), value("connection")) {
         (Some(path), None, _) => Some(normalize_path(&path)),
         (Some(path), Some(table), None) => Some(
@@ -165,6 +169,7 @@ fn path_of_all_days(
     if !environment.vars.values().any(is_day) {
         return None;
     }
+
     let any_day = |variable: &WorkspaceVariable| {
         if is_day(variable) {
             WorkspaceVariable {
@@ -180,6 +185,7 @@ fn path_of_all_days(
         .iter()
         .map(|(name, variable)| (name.clone(), any_day(variable)))
         .collect();
+
     let path = written_path(arguments, environment, &vars, has_interval)?;
     (Some(&path) != written_path(arguments, environment, &environment.vars, has_interval).as_ref())
         .then(|| of_any_interval(&path))
@@ -277,6 +283,7 @@ pub(crate) fn resolve_endpoint(
     let tag = ctx.place(tag);
     let written = written_arguments(ctx.lookup.environment(), kind, slug, name, args);
     let of_all_days = path_of_all_days(&written, ctx.lookup.environment(), ctx.has_interval.get());
+
     let argument = |(text, range): (&str, Option<TextRange>)| EndpointArgument {
         text: text.to_owned(),
         place: range.map_or_else(|| tag.clone(), |range| ctx.place(range)),
@@ -287,6 +294,7 @@ pub(crate) fn resolve_endpoint(
         .map(|(key, value)| (key.to_owned(), argument(value)))
         .collect();
     let is_unbounded = has_unbounded_type(args);
+
     let mut is_valid = true;
     for value in values.values_mut() {
         match ctx.interpolate(&value.text, &value.place) {
@@ -294,6 +302,7 @@ pub(crate) fn resolve_endpoint(
             None => is_valid = false,
         }
     }
+
     let mut arguments = EndpointArguments {
         ctx,
         kind,
@@ -302,6 +311,7 @@ pub(crate) fn resolve_endpoint(
         values,
         is_valid,
     };
+
     let has_unnamed = args.positional().next().is_some();
     let location = if has_unnamed {
         None
@@ -310,6 +320,7 @@ pub(crate) fn resolve_endpoint(
     };
     let location = location.map(|location| arguments.with_shape(location));
     let mode = arguments.mode(location.as_ref());
+
     let found = arguments
         .values
         .get("type")
@@ -323,6 +334,7 @@ pub(crate) fn resolve_endpoint(
     let since = arguments
         .since(location.as_ref())
         .or((is_stream && kind == EndpointKind::Source).then_some(SinceArgument::Last));
+
     let metadata = kind == EndpointKind::Sink && arguments.boolean("metadata", false);
     let deletion_vectors =
         kind == EndpointKind::Sink && arguments.boolean("deletion_vectors", false);
@@ -330,6 +342,7 @@ pub(crate) fn resolve_endpoint(
     if location.is_some() {
         arguments.report_unknown();
     }
+
     let EndpointArguments {
         values, is_valid, ..
     } = arguments;
@@ -343,6 +356,7 @@ pub(crate) fn resolve_endpoint(
         .filter(|table| !table.is_empty());
     let partition = column_list(values.get("partition"));
     let by = column_list(values.get("by"));
+
     ResolvedEndpoint {
         location: location.filter(|_| is_valid),
         mode,
@@ -396,6 +410,7 @@ pub(crate) fn interpolate(
 ) -> Result<String, UndefinedVariable> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
+
     // A longer text is not a valid path, and a small file could otherwise describe gigabytes.
     while out.len() <= MAX_PATH
         && let Some((before, after)) = rest.split_once("${")
@@ -412,6 +427,7 @@ pub(crate) fn interpolate(
         }
         rest = tail;
     }
+
     out.push_str(rest);
     Ok(out)
 }

@@ -35,6 +35,7 @@ pub(super) fn check_previous(checker: &ScenarioChecker<'_, '_>, sinks: &[Checked
                 .field(field)
                 .is_some_and(|field| field.sensitivity.mask.as_ref().is_some_and(changes_again))
         };
+
         let again = sinks
             .iter()
             .flat_map(|sink| &sink.masked)
@@ -43,6 +44,7 @@ pub(super) fn check_previous(checker: &ScenarioChecker<'_, '_>, sinks: &[Checked
             .map(|masked| masked.field.as_str())
             .filter(|field| is_masked(field))
             .collect();
+
         for labels in sinks.iter().flat_map(|sink| sink.choices.labels_of_each()) {
             let (own, others): (Vec<_>, Vec<_>) = labels
                 .iter()
@@ -56,6 +58,7 @@ pub(super) fn check_previous(checker: &ScenarioChecker<'_, '_>, sinks: &[Checked
                 );
             }
         }
+
         if !fields.is_empty() {
             ctx.emit(previous_is_masked(
                 endpoint.place.clone(),
@@ -74,6 +77,7 @@ pub(super) fn masked_by_others(
     let has_masks =
         |sink: &EndpointFacts| sink.masked.iter().any(|masked| changes_again(&masked.mask));
     let writers = LabeledSinks::with(scenarios, links, has_masks);
+
     let mut found = Vec::new();
     for (file, facts) in scenarios {
         for source in facts.sources.iter().filter(|source| !source.previous) {
@@ -85,6 +89,7 @@ pub(super) fn masked_by_others(
             if again.is_empty() {
                 continue;
             }
+
             for writer in writers.read_by(source) {
                 let masked = writer.facts.masked.iter().filter(|masked| {
                     changes_again(&masked.mask) && again.contains(masked.column.as_str())

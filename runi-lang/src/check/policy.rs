@@ -21,12 +21,14 @@ pub(crate) fn check_policy(
     place: &Place,
 ) {
     let Some(herd) = checker.herd() else { return };
+
     let policy = &herd.masking.policy;
     for col in cols {
         let name = &col.column.name;
         let Some(field) = entry.binding.contract.field(name) else {
             continue;
         };
+
         for category in col.value.pii_categories() {
             match (policy.get(category), &field.sensitivity.mask) {
                 (Some(_), None | Some(Mask::Null | Mask::Redact)) => {}

@@ -27,6 +27,7 @@ pub(crate) fn endpoint(
             ));
         }
     }
+
     let names = checker.scenario.sink_names();
     let wanted = source.args.named("sink");
     if wanted.is_none() {
@@ -40,6 +41,7 @@ pub(crate) fn endpoint(
             help,
         ));
     }
+
     let at = wanted.and_then(|wanted| {
         let found = names.iter().position(|name| name == wanted.value.as_str());
         if found.is_none() {
@@ -51,6 +53,7 @@ pub(crate) fn endpoint(
         }
         found
     });
+
     let contract_of_sink = at
         .and_then(|at| checker.scenario.sinks.get(at))
         .map(|sink| sink.args.text("contract"));
@@ -66,6 +69,7 @@ pub(crate) fn endpoint(
         });
         ctx.emit(connector_argument(ctx.place(contract.range), message, help));
     }
+
     // The sink reports its own errors.
     let (muted, slug) = (checker.ctx.muted(checker.ctx.path), &checker.facts.slug);
     let sink = at.and_then(|at| Some((checker.scenario.sinks.get(at)?, names.get(at)?)));
@@ -79,6 +83,7 @@ pub(crate) fn endpoint(
             sink.range,
         )
     });
+
     let nothing = || ResolvedEndpoint {
         location: None,
         ..resolve_endpoint(

@@ -66,9 +66,11 @@ pub(crate) fn type_select(
         out.is_broken = true;
         return out;
     };
+
     if typed.reads_clock {
         out.clock = Some(sql.range);
     }
+
     let mut seen = BTreeSet::new();
     let mut chosen_by = PrivacyLabels::default();
     for column in typed.columns {
@@ -77,6 +79,7 @@ pub(crate) fn type_select(
             out.is_broken = true;
             continue;
         }
+
         let mut col = TracedColumn::new(Column {
             name: column.name.clone(),
             ty: column.ty,
@@ -84,6 +87,7 @@ pub(crate) fn type_select(
         });
         let mut derived_from = Vec::new();
         let mut has_unknown_origin = matches!(column.certainty, Certainty::Opaque(_));
+
         for (from, how) in &column.from {
             match find_in(views, from) {
                 Some(source) => {
@@ -99,6 +103,7 @@ pub(crate) fn type_select(
                 derived_from.push(format!("a value equal to `{}.{}`", from.view, from.column));
             }
         }
+
         if has_unknown_origin {
             // Assume that the value and the rows depend on every column of every view.
             for source in views.iter().flat_map(|(_, cols)| cols) {
@@ -106,11 +111,13 @@ pub(crate) fn type_select(
                 chosen_by.merge(&source.value);
             }
         }
+
         col.certainty = less_certain(&col.certainty, &column.certainty);
         out.derived_from
             .insert(column.name, derived_from.join(", "));
         out.cols.push(col);
     }
+
     for (read, how) in &typed.row_influences {
         if let Some(source) = find_in(views, read) {
             source.add_shown(*how, &mut chosen_by);
@@ -118,6 +125,7 @@ pub(crate) fn type_select(
     }
     out.choices
         .add(ctx.place(sql.range), "this `select`", chosen_by);
+
     out.views = typed.views;
     out.then = body.then.iter().map(condition).collect();
     if !out.is_broken {
@@ -132,5 +140,6 @@ pub(crate) fn type_select(
         );
         out.choices.merge(&choices);
     }
+
     out
 }

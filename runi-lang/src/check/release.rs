@@ -72,10 +72,12 @@ pub(super) fn apply(
             ctx.emit(ambiguous_release(ctx.place(*range), field, &called));
             continue;
         }
+
         let mut is_used = rows.release(field, inherited);
         for col in cols.iter_mut() {
             is_used |= col.release(field);
         }
+
         if !is_used {
             let unchanged = |col: &&TracedColumn| {
                 col.value

@@ -36,6 +36,7 @@ pub(crate) fn find_definition(
         .collect();
     let mut others = ctx.lookup.steps(name);
     others.retain(|entry| *entry.key.path != *ctx.path);
+
     let found: Vec<&Arc<StepEntry>> = match &step.domain {
         Some(domain) => here
             .iter()
@@ -51,6 +52,7 @@ pub(crate) fn find_definition(
                 .collect()
         }
     };
+
     let has_version = |entry: &StepEntry| {
         step.version
             .as_ref()
@@ -61,6 +63,7 @@ pub(crate) fn find_definition(
         .copied()
         .filter(|entry| has_version(entry))
         .collect();
+
     let place = ctx.place(step.name.range);
     match matching.as_slice() {
         [one] => return Some(Arc::clone(one)),
@@ -94,6 +97,7 @@ fn report_unknown_step(
 ) {
     let name = &step.name.value;
     let place = ctx.place(step.name.range);
+
     let mut domains: BTreeSet<String> = BTreeSet::new();
     if step.domain.is_none() {
         domains.extend(others.iter().filter_map(|entry| entry.key.domain.clone()));
@@ -104,6 +108,7 @@ fn report_unknown_step(
             return;
         }
     }
+
     let mut known = ctx.lookup.step_names();
     known.extend(file.steps.iter().map(|def| def.name.value.clone()));
     ctx.emit(unknown_step(
@@ -146,6 +151,7 @@ pub(crate) fn apply_signature(
     if ctx.error_count() > errors_before {
         return None;
     }
+
     let BoundArguments {
         bindings,
         read,
@@ -158,6 +164,7 @@ pub(crate) fn apply_signature(
         views,
         bindings: &bindings,
     };
+
     let mut all = TracedColumn::new(Column {
         name: String::new(),
         ty: DataType::Unknown,
@@ -166,6 +173,7 @@ pub(crate) fn apply_signature(
     read.iter()
         .for_each(|read| all.derive_from(read, Influence::Conditional));
     all.certainty = less_certain(&all.certainty, &Certainty::Approximate);
+
     // `body_name` is the name of the column in the body. `None` if the body does not write the column.
     let written_column = |body_name: &str, column: Column| match flow {
         Some(flow) => Some(
@@ -180,6 +188,7 @@ pub(crate) fn apply_signature(
             Some(col)
         }
     };
+
     let mut choices = RowChoices::default();
     let chosen_by = flow.map_or_else(|| all.value.clone(), |flow| flow.rows(&passed));
     choices.add(
@@ -187,6 +196,7 @@ pub(crate) fn apply_signature(
         format!("`{}`", entry.key.display()),
         chosen_by,
     );
+
     let given = |(name, ty): &(String, DataType)| {
         written_column(
             name,
@@ -198,6 +208,7 @@ pub(crate) fn apply_signature(
         )
     };
     let mut written: Vec<TracedColumn> = entry.gives.iter().filter_map(given).collect();
+
     let cols = match entry.shape {
         StepShape::Set => {
             if let Some(flow) = flow {
@@ -224,6 +235,7 @@ pub(crate) fn apply_signature(
             with_written_columns(input, &written)
         }
     };
+
     let written = names(&written);
     Some(AppliedSignature {
         bindings,
@@ -261,6 +273,7 @@ fn bind_parameters<'c>(
         let Some((text, place)) = argument(ctx, entry, step, param) else {
             continue;
         };
+
         match &param.ty {
             ParamType::Value(ty) => match literal::parse(&text, ty) {
                 Ok(text) => bound.bindings.push((
@@ -317,6 +330,7 @@ fn bind_parameters<'c>(
             },
         }
     }
+
     bound
 }
 
@@ -462,6 +476,7 @@ fn table_columns<'c>(
             )),
         }
     }
+
     Some(visible)
 }
 

@@ -36,11 +36,13 @@ fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBl
             .flat_map(|table| table.header.clone())
             .collect()
     };
+
     let mut known: Vec<String> = entry.gives.iter().map(|(name, _)| name.clone()).collect();
     if entry.shape == StepShape::Rows {
         known.extend(header(&example.input).into_iter().map(|name| name.value));
         known.extend(entry.needs.iter().map(|(name, _)| name.clone()));
     }
+
     for arg in &example.args.items {
         let Some(name) = &arg.name else { continue };
         let (text, place) = (arg.value.value.as_str(), ctx.place(arg.value.range));
@@ -71,6 +73,7 @@ fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBl
             Some(ParamType::Table(_)) => {}
         }
     }
+
     for column in header(&example.output)
         .iter()
         .filter(|column| !known.contains(&column.value))
@@ -106,6 +109,7 @@ pub(crate) fn placeholders(
         views: Vec::new(),
         bindings: Vec::new(),
     };
+
     for param in &def.params {
         let name = &param.name.value;
         if !seen.insert(name) {
@@ -118,6 +122,7 @@ pub(crate) fn placeholders(
             is_valid = false;
             continue;
         }
+
         let binding = match &param.ty.value {
             ParamType::Value(ty) => {
                 let default = param.default.as_ref().and_then(|default| {
@@ -164,8 +169,10 @@ pub(crate) fn placeholders(
                 Binding::Table(view)
             }
         };
+
         placeholders.bindings.push((name.clone(), binding));
     }
+
     for (name, ty) in &def.needs {
         if find(&placeholders.input, &name.value).is_some() {
             ctx.emit(duplicate_name(
@@ -183,6 +190,7 @@ pub(crate) fn placeholders(
             }));
         }
     }
+
     placeholders.bindings.extend(ctx.functions(def.body.sql()));
     is_valid.then_some(placeholders)
 }
@@ -196,9 +204,11 @@ fn check_step(ctx: &CheckContext<'_>, def: &StepDef, entry: &StepEntry) {
         ));
         return;
     }
+
     let Some(placeholders) = placeholders(ctx, def, true) else {
         return;
     };
+
     match select(&def.body) {
         Some(sql) => {
             if def.gives.is_empty() {
@@ -222,6 +232,7 @@ fn check_step(ctx: &CheckContext<'_>, def: &StepDef, entry: &StepEntry) {
                 entry.on_fail,
                 &|_| false,
             );
+
             if typed.is_broken || def.gives.is_empty() {
                 return;
             }
@@ -271,6 +282,7 @@ fn check_rows(
             return;
         }
     }
+
     let errors_before = ctx.error_count();
     let rows = type_rows(
         ctx,
@@ -280,6 +292,7 @@ fn check_rows(
         entry.on_fail,
     );
     let has_errors = ctx.error_count() > errors_before;
+
     let is_column_parameter = |param: &StepParam, name: &str| {
         param.name.value == name && matches!(param.ty.value, ParamType::Column(_))
     };
@@ -298,10 +311,12 @@ fn check_rows(
             ctx.emit(contracts::step_writes_bare(ctx.place(*range), name));
         }
     }
+
     if rows.is_broken {
         return;
     }
     check_gives(ctx, def, &rows.cols, true);
+
     for param in &def.params {
         let ParamType::Column(ty) = &param.ty.value else {
             continue;
@@ -323,6 +338,7 @@ fn check_rows(
             ));
         }
     }
+
     check_nulls(ctx, def, entry.on_fail);
 }
 
@@ -341,6 +357,7 @@ fn check_gives(ctx: &CheckContext<'_>, def: &StepDef, cols: &[TracedColumn], in_
             ctx.emit(contracts::step_gives(ctx.place(name.range), message, help));
             continue;
         };
+
         let found = &col.column.ty;
         let is_converted =
             in_rows && (*found == DataType::Null || ctx.engine.widens(found, &ty.value));
@@ -373,6 +390,7 @@ fn check_nulls(ctx: &CheckContext<'_>, def: &StepDef, on_fail: OnFail) {
         &placeholders.bindings,
         on_fail,
     );
+
     for (name, range) in &rows.assigned {
         let Some(parameter) = name.strip_prefix('$') else {
             continue;

@@ -82,10 +82,12 @@ pub(crate) fn type_rows(
             .collect(),
         out: TypedRows::default(),
     };
+
     checker.guards(&body.when);
     for block in &body.actions {
         checker.action(&block.action);
     }
+
     checker.out.then = body.then.iter().map(condition).collect();
     if !checker.out.is_broken {
         let choices = apply_then(
@@ -100,6 +102,7 @@ pub(crate) fn type_rows(
         checker.out.choices.merge(&choices);
         checker.out.quarantines |= !body.then.is_empty() && on_fail == OnFail::Quarantine;
     }
+
     checker.finish()
 }
 
@@ -129,6 +132,7 @@ pub(crate) fn apply_then(
     if then.is_empty() {
         return choices;
     }
+
     let input = schema(cols);
     let mut proved = Vec::new();
     for clause in then {
@@ -139,6 +143,7 @@ pub(crate) fn apply_then(
             clock.get_or_insert(clause.sql.range);
         }
         warn_if_null_passes(ctx, &typed, &input, clause.sql.range);
+
         if on_fail == OnFail::Quarantine {
             let mut labels = labels_of_value(&typed, cols);
             labels.merge(guard);
@@ -152,8 +157,10 @@ pub(crate) fn apply_then(
                 labels_of_failure(&typed, cols),
             );
         }
+
         proved.extend(typed.rejects_null);
     }
+
     if on_fail != OnFail::Warn {
         mark_not_null(cols, &proved);
     }
@@ -190,6 +197,7 @@ impl RowsChecker<'_, '_> {
         if when.is_empty() {
             return;
         }
+
         let input = schema(&self.cols);
         let mut proved = Vec::new();
         for clause in when {
@@ -210,6 +218,7 @@ impl RowsChecker<'_, '_> {
             }
             self.out.when.push(condition(clause));
         }
+
         mark_not_null(&mut self.cols, &proved);
     }
 
@@ -284,6 +293,7 @@ impl RowsChecker<'_, '_> {
                 .for_each(|(_, new)| self.add_unknown(&new.value));
             return;
         }
+
         let new_names: BTreeMap<&str, &str> = pairs
             .iter()
             .map(|(old, new)| (old.value.as_str(), new.value.as_str()))
@@ -303,6 +313,7 @@ impl RowsChecker<'_, '_> {
                 self.out.is_broken = true;
             }
         }
+
         for col in &mut self.cols {
             if let Some(new) = new_names.get(col.column.name.as_str()) {
                 if let Some(nullable) = self.nullable_in_others.get(&col.column.name).copied() {
@@ -311,6 +322,7 @@ impl RowsChecker<'_, '_> {
                 col.column.name = (*new).to_owned();
             }
         }
+
         self.out.actions.push(RowAction::Rename(
             pairs
                 .iter()
@@ -326,6 +338,7 @@ impl RowsChecker<'_, '_> {
         } else {
             "`keep where`"
         };
+
         if let Some(typed) = self.ctx.condition(sql, &input, self.bindings, clause) {
             self.note_clock(&typed, sql.range);
             let mut labels = labels_of_value(&typed, &self.cols);
@@ -334,6 +347,7 @@ impl RowsChecker<'_, '_> {
             self.out
                 .choices
                 .add(self.ctx.place(sql.range), clause, labels);
+
             let proved = if drops {
                 let negated =
                     self.ctx
@@ -354,6 +368,7 @@ impl RowsChecker<'_, '_> {
             };
             mark_not_null(&mut self.cols, &proved);
         }
+
         let text = sql.text.clone();
         self.out.actions.push(if drops {
             RowAction::DropWhere(text)
@@ -367,6 +382,7 @@ impl RowsChecker<'_, '_> {
         let Some(parameter) = target.value.strip_prefix('$') else {
             return Some(target.value.clone());
         };
+
         match self.bindings.iter().find(|(name, _)| name == parameter) {
             Some((_, Binding::Column(column))) => Some(column.clone()),
             Some(_) => {
@@ -399,6 +415,7 @@ impl RowsChecker<'_, '_> {
         let input = schema(&self.cols);
         let mut written = Vec::new();
         let mut targets: BTreeMap<String, TextRange> = BTreeMap::new();
+
         for (target, sql) in assignments {
             let Some(name) = self.assigned_column(target) else {
                 self.out.is_broken = true;
@@ -412,6 +429,7 @@ impl RowsChecker<'_, '_> {
                 ));
                 continue;
             }
+
             self.out.assigned.insert(name.clone(), target.range);
             let Some(typed) = self.ctx.expr(sql, &input, self.bindings) else {
                 // Later steps can still be checked: an existing column keeps its type, a new one gets an unknown type.
@@ -419,12 +437,14 @@ impl RowsChecker<'_, '_> {
                 self.add_unknown(&name);
                 continue;
             };
+
             self.note_clock(&typed, sql.range);
             self.note_failure(&typed, labels_of_value(&typed, &before), sql.range);
             if let Some(written_sql) = self.write(&before, target, &name, sql, &typed) {
                 written.push((name, written_sql));
             }
         }
+
         self.out.actions.push(RowAction::Assign(written));
     }
 
@@ -442,6 +462,7 @@ impl RowsChecker<'_, '_> {
             None => (typed.ty.clone(), false),
             Some(old) => self.type_after_assignment(&old.column.ty, typed, &sql.text),
         };
+
         if ty == DataType::Null {
             self.ctx
                 .emit(types::untyped_null(self.ctx.place(sql.range), name));
@@ -449,6 +470,7 @@ impl RowsChecker<'_, '_> {
             self.add_unknown(name);
             return None;
         }
+
         if let (Some(old), Some(guard)) = (old, self.guard)
             && !is_interchangeable(&old.column.ty, &ty)
         {
@@ -462,6 +484,7 @@ impl RowsChecker<'_, '_> {
             ));
             return None;
         }
+
         let nullable = typed.nullable || typed.ty == DataType::Null;
         let mut col = TracedColumn::new(Column {
             name: name.to_owned(),
@@ -473,6 +496,7 @@ impl RowsChecker<'_, '_> {
                 col.derive_from(read, *how);
             }
         }
+
         if self.guard.is_some() {
             // The guard is the condition of `case when … then <new value> else <old value> end`.
             let keeps_nulls = typed.null_with.as_deref() == Some(name);
@@ -496,6 +520,7 @@ impl RowsChecker<'_, '_> {
                 );
             }
         }
+
         match self.cols.iter_mut().find(|col| col.column.name == name) {
             Some(place) => {
                 if self.guard.is_none() {
@@ -510,6 +535,7 @@ impl RowsChecker<'_, '_> {
                 self.cols.push(col);
             }
         }
+
         Some(if needs_cast {
             cast_sql(&sql.text, &ty)
         } else {

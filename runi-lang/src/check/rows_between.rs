@@ -81,12 +81,14 @@ pub(super) fn chosen_rows(
     }) {
         return Vec::new();
     }
+
     let sinks = LabeledSinks::all(scenarios, links);
     let readers = readers(scenarios, &sinks);
     let mut by_scenario: BTreeMap<usize, Vec<LabeledEndpoint<'_>>> = BTreeMap::new();
     sinks
         .iter()
         .for_each(|sink| by_scenario.entry(sink.scenario).or_default().push(*sink));
+
     let mut open: Vec<RowSelectingField<'_>> = sinks.iter().flat_map(chosen_by_scenario).collect();
     let mut seen = BTreeSet::new();
     let mut found: BTreeMap<(usize, &str, &str), ExposedFields<'_>> = BTreeMap::new();
@@ -101,10 +103,12 @@ pub(super) fn chosen_rows(
         if is_error || !seen.insert((chosen.sink.id, chosen.field, chosen.columns.clone())) {
             continue;
         }
+
         for (at, source) in readers.get(&chosen.sink.id).into_iter().flatten() {
             let Some((_, facts)) = scenarios.get(*at) else {
                 continue;
             };
+
             let names = chosen.names_in(source, contract);
             let shows = |rows: &SinkRows| {
                 rows.sources.contains(&source.view) && !rows.chosen_by.contains_key(chosen.field)
@@ -117,6 +121,7 @@ pub(super) fn chosen_rows(
                     targets.insert(target);
                 }
             };
+
             for (target, rows) in facts.alert_rows.iter().filter(|(_, rows)| shows(rows)) {
                 add(target, rows, &BTreeSet::new());
             }
@@ -138,6 +143,7 @@ pub(super) fn chosen_rows(
             }
         }
     }
+
     let diagnostic =
         |((at, view, origin), (fields, targets)): ((usize, &str, &str), ExposedFields<'_>)| {
             let (file, facts) = scenarios.get(at)?;

@@ -95,6 +95,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 .iter()
                 .filter(|line| line.kind == NarrationWord::Then)
         };
+
         let facts = ScenarioFacts {
             slug: slug(&scenario.name.value),
             name: scenario.name.value.clone(),
@@ -109,6 +110,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             promises_total: then_lines().count(),
             ..ScenarioFacts::default()
         };
+
         let mut checker = Self {
             ctx,
             file,
@@ -127,6 +129,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             set_aside: BTreeSet::new(),
             line_of,
         };
+
         checker.check_header();
         for source in &scenario.sources {
             checker.source(source);
@@ -137,6 +140,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         for step in &scenario.steps {
             checker.step(step);
         }
+
         checker
     }
 
@@ -208,6 +212,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 &self.ctx.lookup.herd_names(),
             ));
         }
+
         let steps = || {
             scenario
                 .steps
@@ -242,6 +247,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
                 }
             }
         }
+
         if scenario.sources.is_empty() && !(scenario.steps.is_empty() && scenario.sinks.is_empty())
         {
             self.ctx.emit(no_source(
@@ -271,6 +277,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             self.ctx
                 .emit(duplicate_name(place.clone(), "view", name, first));
         }
+
         self.views.push(ScenarioView {
             name: name.to_owned(),
             cols,
@@ -317,6 +324,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         // Parts of a damaged source could not be parsed: missing arguments would be follow-up errors.
         let muted = self.ctx.muted(self.ctx.path);
         let ctx = if source.damaged { &muted } else { self.ctx };
+
         let endpoint = match source.args.text("type") {
             Some("previous") => previous::endpoint(self, ctx, source),
             _ => resolve_endpoint(
@@ -332,12 +340,14 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             self.stream = Some(name.clone());
         }
         check_source(self, &endpoint);
+
         let entry = source_contract(ctx, source, &name, &place);
         let mut cols = entry
             .as_ref()
             .map(|entry| source_columns(entry, &name, &place))
             .unwrap_or_default();
         super::topics::check_source(ctx, &endpoint, &cols, &place);
+
         let by_nulls = endpoint
             .location
             .as_ref()
@@ -345,6 +355,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
         if by_nulls {
             cols.iter_mut().for_each(TracedColumn::decide_presence);
         }
+
         self.require_input(source, &endpoint);
         let mut rows = RowChoices::of_source(&name);
         if let Some(entry) = &entry {
@@ -368,6 +379,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             release::apply_to_source(ctx, source, &name, &mut rows);
             self.quarantined.merge(&rows);
         }
+
         self.add_releases(&name, &source.releases);
         let range = source.name.as_ref().map_or(source.range, |name| name.range);
         self.add_view(
@@ -378,6 +390,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             entry.is_none(),
             ViewKind::Source,
         );
+
         let column = if let Some(SinceArgument::Column(column)) = &endpoint.since {
             Some(column)
         } else {
@@ -398,6 +411,7 @@ impl<'w, 'a> ScenarioChecker<'w, 'a> {
             }),
             previous: endpoint.previous,
         });
+
         self.add_node(name, &cols, kind, source.range);
         if let Some(since) = column {
             self.leave_out_old_rows(since, source.range);

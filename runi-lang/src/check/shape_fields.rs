@@ -34,6 +34,7 @@ pub(super) fn check(
             help,
         );
     };
+
     let shape = &location.shape;
     for (key, name, ty) in [
         ("filename", &shape.filename, "string"),
@@ -51,6 +52,7 @@ pub(super) fn check(
             ),
         }
     }
+
     // Labels follow the columns of such files by their positions in the contract.
     if matches!(
         location.record_format(),
@@ -73,6 +75,7 @@ pub(super) fn check(
             );
         }
     }
+
     let Format::FixedWidth(format) = &location.format else {
         return;
     };
@@ -85,6 +88,7 @@ pub(super) fn check(
         .iter()
         .filter(|name| contract.field(name).is_none())
         .for_each(|name| missing("columns", name, "string"));
+
     let fields = contract
         .fields
         .iter()

@@ -44,12 +44,14 @@ impl ScenarioChecker<'_, '_> {
             ));
             return;
         };
+
         let ty = column.column.ty.clone();
         let is_time = match &ty {
             DataType::Timestamp { zone, .. } => zone.as_deref().is_none_or(|zone| zone == "UTC"),
             ty => *ty == DataType::Date,
         };
         let is_number = ty.is_integer() && ty != DataType::UInt64;
+
         let problem = if !is_time && !is_number && ty != DataType::Unknown {
             let message = format!(
                 "`since=` needs a column whose values grow, but `{}` is `{ty}`",
@@ -73,6 +75,7 @@ impl ScenarioChecker<'_, '_> {
         } else {
             None
         };
+
         if let Some((message, help)) = problem {
             self.ctx
                 .emit(connector_argument(since.place.clone(), message, help));
@@ -81,6 +84,7 @@ impl ScenarioChecker<'_, '_> {
         if ty == DataType::Date && since.lookback.is_none() {
             self.ctx.emit(since_date(since.place.clone(), &since.name));
         }
+
         let condition = format!("${SINCE} is null or {} > ${SINCE}", quote_name(&since.name));
         let (name, cols, input) = (
             format!("{}#{SINCE}", view.name),
@@ -88,6 +92,7 @@ impl ScenarioChecker<'_, '_> {
             view.node,
         );
         let bindings = vec![(SINCE.to_owned(), Binding::Value { ty, text: None })];
+
         let node = self.add_node(
             name,
             &cols,
@@ -116,10 +121,12 @@ pub(crate) fn check_sink(
             "write `mode=merge`, which replaces rows with the same key",
         ));
     }
+
     // A stream has its own rules, and with `type=previous` a scenario can add the earlier rows itself.
     if checker.streaming.is_some() || checker.endpoints.iter().any(|source| source.previous) {
         return;
     }
+
     let warning = checker
         .endpoints
         .iter()

@@ -40,6 +40,7 @@ pub(super) fn forms(
         let name = &col.column.name;
         let mask =
             entry.and_then(|entry| entry.binding.contract.field(name)?.sensitivity.mask.clone());
+
         for influencer in col.value.iter() {
             let hidden = col.masks_for(&influencer.field);
             forms
@@ -54,6 +55,7 @@ pub(super) fn forms(
             }));
         }
     }
+
     (masked, forms)
 }
 
@@ -83,6 +85,7 @@ pub(super) fn check_format(
         }
         _ => return,
     };
+
     for column in columns {
         let is_supported = match column.ty {
             DataType::Interval => false,
@@ -149,6 +152,7 @@ pub(super) fn check_masks(
         let Some(mask) = &field.sensitivity.mask else {
             continue;
         };
+
         if *mask == Mask::Null && is_never_null(contract, &field.name) {
             let declared = field_span(entry, &field.name);
             checker.ctx.emit(null_mask_required(
@@ -158,6 +162,7 @@ pub(super) fn check_masks(
                 declared,
             ));
         }
+
         if let (Mask::Generalise { to }, Some(col)) = (mask, find(cols, &field.name))
             && check_rounding(to, &field.ty).is_ok()
             && let Some((ty, why)) =
@@ -170,6 +175,7 @@ pub(super) fn check_masks(
                 "the type of the field is wider than that of the column",
             ));
         }
+
         if let (Mask::Partial { .. }, Some(col)) = (mask, find(cols, &field.name))
             && let Some(ty) = narrower_types(checker, col)
                 .find(|ty| matches!(ty, DataType::Boolean | DataType::Enum(_)))
@@ -179,6 +185,7 @@ pub(super) fn check_masks(
                 .ctx
                 .emit(bad_mask(place.clone(), mask.name(), &field.name, ty, why));
         }
+
         let key = match mask {
             Mask::Encrypt => &mut checked.encryption_key,
             mask if mask.is_keyed() => &mut checked.mask_key,
@@ -236,6 +243,7 @@ pub(super) fn warn_about_dropped_columns(
             .expr(sql, &schema(cols), &checker.variables)
             .ok()
     });
+
     let is_used = |name: &String| {
         contract.field(name).is_some()
             || delete
@@ -247,6 +255,7 @@ pub(super) fn warn_about_dropped_columns(
         .map(|col| col.column.name.clone())
         .filter(|name| !is_used(name))
         .collect();
+
     if !names.is_empty() {
         checker
             .ctx
@@ -271,6 +280,7 @@ pub(super) fn written_columns(
         };
         return cols.iter().map(column).collect();
     };
+
     let contract = &entry.binding.contract;
     let column = |field: &Field| {
         let col = find(cols, &field.name)?;
@@ -291,6 +301,7 @@ pub(super) fn written_columns(
             mask,
         })
     };
+
     contract.fields.iter().filter_map(column).collect()
 }
 

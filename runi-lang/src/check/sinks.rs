@@ -104,10 +104,12 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
         .iter()
         .map(|sink| input(checker, sink))
         .collect();
+
     check_references(checker, &inputs);
     let checks = check_then_lines(checker, &inputs, &mut checked);
     let chosen_by_switches = choices_of_switches(checker, &inputs);
     check_switches(checker, &inputs);
+
     let scenario = checker.scenario;
     for (at, ((sink, input), name)) in scenario
         .sinks
@@ -130,6 +132,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
             checked.sinks.push(CheckedSink::new(name, endpoint));
             continue;
         }
+
         let mut cols = input
             .and_then(|at| checker.views.get(at))
             .filter(|view| !view.is_broken)
@@ -145,6 +148,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
             }
             apply_route(checker, sink, *input, &inputs, cols);
         }
+
         let mut rows = input
             .and_then(|at| checker.views.get(at))
             .map(|view| view.rows.clone())
@@ -157,8 +161,10 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
             .get(at)
             .iter()
             .for_each(|switch| rows.merge(switch));
+
         check_sink(checker, sink, *input, (cols, rows), name, &mut checked);
     }
+
     for sink in scenario
         .sinks
         .iter()
@@ -175,6 +181,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
             target,
         );
     }
+
     for sink in checked
         .sinks
         .iter_mut()
@@ -183,6 +190,7 @@ pub(crate) fn check_sinks(checker: &mut ScenarioChecker<'_, '_>) -> CheckedSinks
         sink.rows = quarantined_rows(checker, checker.set_aside.clone());
         sink.choices = checker.quarantined.clone();
     }
+
     checker.facts.alert_rows = add_alerts(checker, &mut checked.choices);
     masked_again::check_previous(checker, &checked.sinks);
     super::stream_sinks::check(checker, &checked.sinks, &inputs);
@@ -222,10 +230,12 @@ fn check_then_lines(
     if read.is_empty() && !checker.views.is_empty() {
         read.insert(checker.views.len() - 1);
     }
+
     let mut lines: BTreeMap<usize, ThenLines> = BTreeMap::new();
     if checker.scenario.checks.is_empty() {
         return lines;
     }
+
     for at in read {
         let Some(view) = checker.views.get(at).filter(|view| !view.is_broken) else {
             continue;
@@ -240,6 +250,7 @@ fn check_then_lines(
                 continue;
             };
             warn_if_null_passes(checker.ctx, &typed, &schema, check.sql.range);
+
             let line = lines.entry(at).or_default();
             let mut labels = labels_of_value(&typed, &view.cols);
             labels.merge(&labels_of_failure(&typed, &view.cols));
@@ -256,6 +267,7 @@ fn check_then_lines(
             });
         }
     }
+
     lines
 }
 
@@ -268,10 +280,12 @@ fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
             by_view.entry(*at).or_default().push(sink);
         }
     }
+
     for (at, sinks) in by_view {
         if sinks.iter().any(|sink| sink.damaged) {
             continue;
         }
+
         let last_when = sinks
             .iter()
             .rfind(|sink| matches!(sink.route, SinkRoute::When(_)));
@@ -279,6 +293,7 @@ fn check_switches(checker: &ScenarioChecker<'_, '_>, inputs: &[Option<usize>]) {
             .iter()
             .filter(|sink| sink.route == SinkRoute::Otherwise)
             .collect();
+
         match (last_when, otherwise.as_slice()) {
             (Some(last), []) => {
                 if !sinks.iter().any(|sink| sink.route == SinkRoute::All) {
@@ -311,6 +326,7 @@ fn apply_route(
     if matches!(sink.route, SinkRoute::All | SinkRoute::Invalid) {
         return;
     }
+
     let schema = schema(cols);
     match &sink.route {
         SinkRoute::When(sql) => {
@@ -366,12 +382,14 @@ fn check_sink(
     let endpoint = resolve_endpoint(ctx, EndpointKind::Sink, slug, &name, &sink.args, sink.range);
     check_target(checker, &endpoint, sink, checked);
     checker.require_key(&endpoint);
+
     let is_quarantine = sink.route == SinkRoute::Invalid;
     interval::check_kept_rows(checker, &endpoint, &place);
     if !is_quarantine {
         let cols = cols.as_deref().unwrap_or_default();
         since::check_sink(checker, &endpoint, cols, &place);
     }
+
     let entry = sink_contract(checker, sink);
     let (mut columns, mut mode, mut partition) = (Vec::new(), WriteMode::OVERWRITE, Vec::new());
     let mut checked_sink = CheckedSink::new(name.clone(), endpoint.clone());
@@ -380,6 +398,7 @@ fn check_sink(
     let mut node = input
         .and_then(|at| checker.views.get(at))
         .map(|view| view.node);
+
     if let Some(mut cols) = cols.filter(|_| !is_quarantine && !has_unknown_contract) {
         if let (Some(entry), Some(input), SinkMode::History) = (&entry, node, endpoint.mode) {
             let versions = add_end(checker, sink, &name, entry, input, &mut cols);
@@ -392,17 +411,20 @@ fn check_sink(
             warn_about_dropped_columns(checker, sink, &cols, entry, &place);
             check_policy(checker, &cols, entry, &place);
         }
+
         let target = endpoint.target().unwrap_or(&name);
         let cells = check_leaks(ctx, &cols, entry.as_ref(), &place, target);
         if let Some(entry) = &entry {
             rows.add_contract(ctx, entry, &cols, &place);
             add_referenced_rows(checker, &entry.binding.contract, &mut rows);
         }
+
         mode = write_mode(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
         interval::check_replaced(checker, &endpoint, mode.key(), &cols, &place);
         partition =
             write_mode::partition(checker, sink, &endpoint, entry.as_ref(), &cols, &mut rows);
         add_finite_rule(&endpoint, entry.as_ref(), &cols, &place, &mut rows);
+
         let contract = entry.as_ref().map(|entry| &entry.binding.contract);
         let classification = contract.and_then(|contract| contract.classification);
         checked
@@ -412,6 +434,7 @@ fn check_sink(
             add_quarantined_rows(checker, sink, input, &rows);
         }
         record_exposure(&mut checked_sink, &cols, entry.as_ref(), cells, &rows);
+
         columns = written_columns(&cols, entry.as_ref());
         check_format(checker, &columns, &endpoint, &place);
         super::topics::check_sink(ctx, &endpoint, &cols, &columns, &place);
@@ -419,9 +442,11 @@ fn check_sink(
             checked.lineage.push(lineage(&name, &cols, &columns));
         }
     }
+
     if is_quarantine {
         mode = write_mode(checker, sink, &endpoint, None, &[], &mut rows);
     }
+
     checked_sink.columns = columns.iter().map(|column| column.name.clone()).collect();
     checked_sink.node = node.and_then(|input| {
         Some(SinkNode {
@@ -489,6 +514,7 @@ fn add_finite_rule(
     let format = endpoint.location.as_ref().map(|location| &location.format);
     let lacks_floats =
         matches!(format, Some(Format::Database { system, .. }) if !system.has_all_floats());
+
     if lacks_floats
         || matches!(
             format,
@@ -506,6 +532,7 @@ fn add_finite_rule(
         } else {
             "JSON's requirement that floats are finite"
         };
+
         // Rows with NaN or infinity are quarantined.
         let mask = |col: &TracedColumn| {
             entry?
@@ -522,6 +549,7 @@ fn add_finite_rule(
             let is_shown = is_written && mask(col).is_none_or(|mask| !mask.hides_infinity());
             has_floats(&col.column.ty) && !col.is_unchanged() && is_shown
         };
+
         cols.iter()
             .filter(is_float)
             .for_each(|col| rows.add(place.clone(), rule, col.value.clone()));
@@ -591,12 +619,14 @@ fn check_target(
     else {
         return;
     };
+
     let has_path = |other: &ResolvedEndpoint| {
         other
             .location
             .as_ref()
             .is_some_and(|location| location.path == path)
     };
+
     let place = checker.ctx.place(sink.range);
     let mut others = checked.sinks.iter().map(|other| &other.endpoint);
     if let Some(other) = others.find(|other| has_path(other)) {

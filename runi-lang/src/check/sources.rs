@@ -123,6 +123,7 @@ pub(crate) fn add_referenced_rows_to_sources(checker: &mut ScenarioChecker<'_, '
     let referring: Vec<(usize, ContractEntry)> = entries
         .filter(|(_, entry)| !entry.binding.contract.references.is_empty())
         .collect();
+
     // A reference can lead to a source that has references itself.
     for _ in &referring {
         for (at, entry) in &referring {
@@ -172,6 +173,7 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
         .take_while(|(i, contract_use)| contract_use.source == Some(*i))
         .map(|(_, contract_use)| contract_use)
         .collect();
+
     let mut edges: Vec<(usize, usize)> = Vec::new();
     let mut reported = BTreeSet::new();
     for contract_use in &uses {
@@ -189,6 +191,7 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
                 .filter(|(_, source)| has_target(source))
                 .map(|(i, _)| i)
                 .collect();
+
             // A problem is reported once per contract, at the source, and not again at steps and sinks with the same contract.
             let mut is_new = || {
                 reported.insert((
@@ -197,6 +200,7 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
                     reference.contract.clone(),
                 ))
             };
+
             match targets.as_slice() {
                 [target] => edges.extend(
                     contract_use
@@ -231,6 +235,7 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
             }
         }
     }
+
     let mut in_reported_cycle = BTreeSet::new();
     for (start, source) in sources.iter().enumerate() {
         if in_reported_cycle.contains(&start) {
@@ -239,6 +244,7 @@ pub(crate) fn check_references(checker: &ScenarioChecker<'_, '_>, sink_inputs: &
         let Some(cycle) = find_cycle(start, &edges) else {
             continue;
         };
+
         let names = cycle
             .iter()
             .chain([&start])
@@ -271,10 +277,12 @@ fn contract_uses(
             sources.push(view.node);
         }
     }
+
     let source_of = |view: &ScenarioView| {
         let node = source_node(checker, view.node)?;
         sources.iter().position(|source| *source == node)
     };
+
     for (step, at) in checker.scenario.steps.iter().zip(&checker.step_views) {
         let entry = step
             .contract
@@ -289,6 +297,7 @@ fn contract_uses(
             });
         }
     }
+
     for (sink, input) in checker.scenario.sinks.iter().zip(sink_inputs) {
         if sink.damaged || sink.route == SinkRoute::Invalid {
             continue;
@@ -305,6 +314,7 @@ fn contract_uses(
             });
         }
     }
+
     uses
 }
 

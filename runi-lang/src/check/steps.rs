@@ -66,6 +66,7 @@ impl ScenarioChecker<'_, '_> {
         if !step.releases.is_empty() {
             release::mark(step, &mut self.views);
         }
+
         let output = match input {
             None => None,
             Some(input) if step.body.is_empty() => self.reusable_step(step, input),
@@ -91,6 +92,7 @@ impl ScenarioChecker<'_, '_> {
                 kind: actions_node(input, Bindings::new(), Vec::new()),
             }
         });
+
         let has_select = select(&step.body).is_some();
         if let Some(floor) = step.min_group.as_ref().filter(|_| !has_select) {
             self.ctx.emit(bad_min_group(
@@ -101,6 +103,7 @@ impl ScenarioChecker<'_, '_> {
         if !is_broken {
             super::executors::check(self.ctx, step, &kind);
         }
+
         if !step.releases.is_empty() {
             let mut inherited = RowChoices::default();
             self.views
@@ -117,6 +120,7 @@ impl ScenarioChecker<'_, '_> {
             );
         }
         self.add_releases(name, &step.releases);
+
         let contract = step.contract.as_ref().and_then(|contract| {
             let place = self.ctx.place(contract.range);
             let entry = self.ctx.contract(&contract.value, place.clone())?;
@@ -130,6 +134,7 @@ impl ScenarioChecker<'_, '_> {
         if quarantines || contract.is_some() {
             self.quarantine(&rows);
         }
+
         self.add_flow(step, input.filter(|_| !is_broken), &kind, &written);
         self.add_view(name, range, cols.clone(), rows, is_broken, ViewKind::Step);
         self.step_views.push(self.views.len() - 1);
@@ -154,6 +159,7 @@ impl ScenarioChecker<'_, '_> {
                 .map_or(arg.value.value.as_str(), |name| name.value.as_str());
             self.ctx.emit(unknown_parameter(place, name, &[]));
         }
+
         let input = self.views.get(input)?;
         if let Some(sql) = select(&step.body) {
             return self.own_select(step, sql, input);
@@ -161,12 +167,14 @@ impl ScenarioChecker<'_, '_> {
         if input.is_broken {
             return None;
         }
+
         let on_fail = step
             .on_fail
             .as_ref()
             .map_or(OnFail::default(), |on_fail| on_fail.value);
         let mut rows = type_rows(self.ctx, &input.cols, &step.body, &self.variables, on_fail);
         self.check_clock(rows.clock);
+
         let name = step.view();
         let place = self.ctx.place(step.range);
         let mut cols = std::mem::take(&mut rows.cols);
@@ -181,6 +189,7 @@ impl ScenarioChecker<'_, '_> {
                 });
             }
         }
+
         let mut choices = input.rows.clone();
         choices.merge(&rows.choices);
         let (quarantines, is_broken) = (rows.quarantines, rows.is_broken);
@@ -191,6 +200,7 @@ impl ScenarioChecker<'_, '_> {
             self.bindings_of(&step.body),
             on_fail,
         );
+
         Some(TypedStep {
             cols,
             rows: choices,
@@ -220,6 +230,7 @@ impl ScenarioChecker<'_, '_> {
         if self.reads_broken_view(&sql.text, input) {
             return None;
         }
+
         let on_fail = step
             .on_fail
             .as_ref()
@@ -230,6 +241,7 @@ impl ScenarioChecker<'_, '_> {
             .map(|view| (view.name.clone(), view.cols.clone()))
             .collect();
         views.push(("input".to_owned(), input.cols.clone()));
+
         let mut typed = type_select(
             self.ctx,
             &views,
@@ -240,6 +252,7 @@ impl ScenarioChecker<'_, '_> {
             &|name| self.has_step(name),
         );
         self.check_clock(typed.clock);
+
         let min_group = step.min_group.as_ref().filter(|_| !typed.is_broken);
         // Which groups are large enough depends on the values that tell their members apart.
         let mut members = PrivacyLabels::default();
@@ -263,6 +276,7 @@ impl ScenarioChecker<'_, '_> {
                     .emit(bad_min_group(self.ctx.place(floor.range), &why)),
             }
         }
+
         let name = step.view();
         let place = self.ctx.place(step.range);
         for col in &mut typed.cols {
@@ -278,10 +292,12 @@ impl ScenarioChecker<'_, '_> {
                 )
             });
         }
+
         let mut rows = self.rows_of_select(&typed, input);
         if let Some(floor) = min_group {
             rows.add(self.ctx.place(floor.range), "`@min_group`", members);
         }
+
         let quarantines = !typed.then.is_empty();
         let kind = NodeKind::Query(QueryNode {
             sql: sql.text.clone(),
@@ -323,6 +339,7 @@ impl ScenarioChecker<'_, '_> {
         if view.is_broken {
             return None;
         }
+
         let input_node = view.node;
         let views: Vec<(String, Vec<TracedColumn>)> = self
             .views
@@ -330,6 +347,7 @@ impl ScenarioChecker<'_, '_> {
             .filter(|view| !view.is_broken)
             .map(|view| (view.name.clone(), view.cols.clone()))
             .collect();
+
         let on_fail = step
             .on_fail
             .as_ref()
@@ -341,6 +359,7 @@ impl ScenarioChecker<'_, '_> {
             .as_ref()
             .map_or_else(|| entry.flows.as_ref()?.get(on_fail), Option::as_ref);
         let mut applied = apply_signature(self.ctx, (&entry, flow), step, &view.cols, &views)?;
+
         let name = step.view();
         let place = self.ctx.place(step.range);
         let mut rows = RowChoices::default();
@@ -351,6 +370,7 @@ impl ScenarioChecker<'_, '_> {
         std::iter::once(view)
             .chain(tables)
             .for_each(|view| rows.merge(&view.rows));
+
         let kind = if self.builds_pipeline {
             self.inline(&entry, &applied, input, on_fail)?
         } else {
@@ -371,6 +391,7 @@ impl ScenarioChecker<'_, '_> {
                 }
             }
         };
+
         for col in applied
             .cols
             .iter_mut()
@@ -382,6 +403,7 @@ impl ScenarioChecker<'_, '_> {
                 (describe(column), format!("{name}.{column}"))
             });
         }
+
         rows.merge(&applied.choices);
         Some(TypedStep {
             cols: applied.cols,

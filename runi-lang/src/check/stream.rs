@@ -72,6 +72,7 @@ impl ScenarioChecker<'_, '_> {
             return;
         }
         self.ctx.is_stream.set(true);
+
         let written = self.scenario.window.as_ref();
         let on = written
             .and_then(|window| window.on.as_ref())
@@ -84,6 +85,7 @@ impl ScenarioChecker<'_, '_> {
         let windowed = windowed
             .filter(|(_, endpoint)| endpoint.is_stream)
             .map(|(view, _)| view);
+
         let window = written.zip(windowed).and_then(|(window, view)| {
             self.check_window(
                 window,
@@ -91,6 +93,7 @@ impl ScenarioChecker<'_, '_> {
             );
             stream_window(window, &view.name)
         });
+
         let (mut sources, mut flows) = (Vec::new(), Vec::new());
         for (view, endpoint) in self.views.iter().zip(&self.endpoints) {
             let has_window =
@@ -112,6 +115,7 @@ impl ScenarioChecker<'_, '_> {
                 time,
             }));
         }
+
         self.streaming = Some(StreamFacts {
             stream: Stream { sources, window },
             flows,
@@ -154,6 +158,7 @@ impl ScenarioChecker<'_, '_> {
         let Some(mut streaming) = self.streaming.take() else {
             return;
         };
+
         let flow = match (
             input.and_then(|at| Some((streaming.flow(at)?.clone(), self.views.get(at)?))),
             kind,
@@ -176,6 +181,7 @@ impl ScenarioChecker<'_, '_> {
                 })))
             }
         };
+
         streaming
             .flows
             .push(flow.unwrap_or_else(|Unbounded { why, help }| {
@@ -209,9 +215,11 @@ impl ScenarioChecker<'_, '_> {
             views.push((name.clone(), schema(&view.cols), flow.clone()));
             names.insert(name, &view.name);
         }
+
         if views.iter().all(|(.., flow)| *flow == Flow::Table) {
             return Ok(Some(Flow::Table));
         }
+
         let QueryFlow { flow, joined } = self.ctx.engine.flow(query, &views, streaming.kind())?;
         for (view, needed) in joined {
             streaming.join(names.get(&view).copied().unwrap_or(&view), needed)?;
@@ -232,11 +240,13 @@ fn stream_window(window: &WindowTag, source: &str) -> Option<StreamWindow> {
             every: window.every.or(length)?,
         },
     };
+
     let updates = window.session.is_none()
         && window
             .late
             .as_ref()
             .is_some_and(|late| late.value == "update");
+
     Some(StreamWindow {
         node: format!("{source}#window"),
         kind,

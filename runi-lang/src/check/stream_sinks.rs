@@ -28,9 +28,11 @@ pub(super) fn check(
     if follows_table(checker) && !followers::check(checker, sinks, inputs) {
         return;
     }
+
     let rules = StreamSinkChecker { checker, streaming };
     rules.tags();
     rules.sources();
+
     for (step, at) in checker.scenario.steps.iter().zip(&checker.step_views) {
         let node = checker
             .views
@@ -45,6 +47,7 @@ pub(super) fn check(
             });
         }
     }
+
     for ((sink, checked), input) in checker.scenario.sinks.iter().zip(sinks).zip(inputs) {
         if let Some(node) = &checked.node {
             rules.sink(sink, checked, node, *input);
@@ -102,6 +105,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             let Some((flow, contract)) = streaming.flow(at).zip(self.contract_of(&name)) else {
                 continue;
             };
+
             let time = streaming
                 .stream
                 .sources
@@ -118,6 +122,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                 }
                 continue;
             }
+
             let column = time
                 .zip(checker.views.get(at))
                 .and_then(|(time, view)| find(&view.cols, &time.column));
@@ -132,6 +137,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                     "use an event time that is not sensitive",
                 );
             }
+
             let modified = endpoint
                 .location
                 .as_ref()
@@ -140,6 +146,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                 let message = "the time of a file can change while its rows wait, so it cannot be the event time";
                 self.reject(source.range, message, "use a time from the records");
             }
+
             // Records with the same time leave a source together, also if their windows slide.
             let by = if let Some(WindowKind::Session { by, .. }) = streaming.kind() {
                 by.as_slice()
@@ -151,6 +158,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                 .flat_map(|time| by.iter().chain([&time.column]))
                 .collect();
             self.references(&contract.contract, source.range);
+
             let is_open = |key: &&[String]| {
                 endpoint.is_stream
                     && (needed.is_empty() || needed.iter().any(|name| !key.contains(name)))
@@ -284,6 +292,7 @@ impl StreamSinkChecker<'_, '_, '_> {
         let reject = |message: &str, help: &str| {
             ctx.emit(sink_of_stream(ctx.place(sink.range), message, help))
         };
+
         let (mode, is_log) = (checked.endpoint.mode, checked.endpoint.is_stream);
         let flow = input
             .and_then(|at| self.streaming.flow(at))
@@ -294,6 +303,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             .window
             .as_ref()
             .is_some_and(|window| window.updates.is_some());
+
         if updates && node.route != Route::Invalid && matches!(flow, None | Some(Flow::Stream(_))) {
             // `stream_updates` checks its mode.
             if let Some((binding, flow)) = node.contract.as_ref().zip(flow) {
@@ -303,6 +313,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             }
             return;
         }
+
         if !is_log && mode == SinkMode::Overwrite {
             let help = if node.location.format.is_table() {
                 "write `mode=append` or `mode=merge`"
@@ -315,6 +326,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             let help = "write `type=delta`, or a local directory with `mode=append` and without `partition=`";
             return reject("these files cannot remember what a stream has read", help);
         }
+
         let Some(flow) = flow else { return };
         match flow {
             Flow::Stream(_) => {}
@@ -331,12 +343,14 @@ impl StreamSinkChecker<'_, '_, '_> {
                 );
             }
         }
+
         if mode == SinkMode::Replace && !self.is_bounded(flow, node.mode.key()) {
             reject(
                 "a batch would replace the rows of earlier ones",
                 &self.add_window("`by=`"),
             );
         }
+
         let Some(contract) = node.contract.as_ref().map(|binding| &binding.contract) else {
             return;
         };
@@ -354,6 +368,7 @@ impl StreamSinkChecker<'_, '_, '_> {
             .keys
             .iter()
             .find(|key| is_merged(&key.columns) && !self.is_bounded(flow, &key.columns));
+
         // Windows change the order of the rows.
         if let Some(key) =
             merged.filter(|key| key.order.is_none() && self.streaming.kind().is_some())
@@ -368,6 +383,7 @@ impl StreamSinkChecker<'_, '_, '_> {
                 &help,
             );
         }
+
         let is_checked = |key: &[String]| self.is_bounded(flow, key) || is_merged(key);
         let key = node.mode.key();
         if mode == SinkMode::Merge && !is_checked(key) {

@@ -18,6 +18,7 @@ pub(super) fn check(
     let Some(mut streaming) = checker.streaming.take() else {
         return;
     };
+
     if let Some(updates) = streaming
         .stream
         .window
@@ -45,6 +46,7 @@ pub(super) fn check(
             }
         }
     }
+
     checker.streaming = Some(streaming);
 }
 
@@ -66,12 +68,14 @@ fn edge(
         .iter()
         .filter_map(|column| Some((column, role(&column.name)?)))
         .collect();
+
     let is_table = sink.location.format.is_table();
     let by = edges.iter().find(|(column, _)| {
         is_table
             && mode == SinkMode::Replace
             && sink.mode.key() == std::slice::from_ref(&column.name)
     });
+
     let Some((column, role)) = by else {
         let name = edges
             .first()
@@ -91,6 +95,7 @@ fn edge(
             help: format!("{missing}write {target}`mode=replace, by={name}`"),
         });
     };
+
     match find(cols, &column.name).filter(|col| col.column.ty != column.ty || column.mask.is_some())
     {
         Some(col) => Err(Unbounded {

@@ -28,6 +28,7 @@ pub(crate) fn check_source(
     let Some(topic) = topic(endpoint).filter(|_| !cols.is_empty()) else {
         return;
     };
+
     for col in cols {
         let (name, ty) = (&col.column.name, &col.column.ty);
         if let Some(wanted) = wanted_type(name, ty) {
@@ -40,6 +41,7 @@ pub(crate) fn check_source(
             ));
         }
     }
+
     let Some(key) = &topic.key else { return };
     match (find(cols, key), find(cols, Topic::KEY)) {
         (None, _) => ctx.emit(unknown_column(place.clone(), key, "", &names(cols))),
@@ -85,6 +87,7 @@ pub(crate) fn check_sink(
     let Some(topic) = topic(endpoint) else { return };
     let report =
         |message: String, help: &str| ctx.emit(connector_argument(place.clone(), message, help));
+
     if ctx.has_interval.get() {
         let message =
             "an interval that runs again replaces its rows, but a topic cannot take messages back";
@@ -93,6 +96,7 @@ pub(crate) fn check_sink(
             "write to a table, or remove `@interval`",
         );
     }
+
     for column in written {
         let ty = if column.mask.as_ref().is_some_and(Mask::returns_text) {
             &DataType::String
@@ -111,11 +115,13 @@ pub(crate) fn check_sink(
             );
         }
     }
+
     let Some(key) = &topic.key else { return };
     let Some(column) = written.iter().find(|column| column.name == *key) else {
         let known: Vec<String> = written.iter().map(|column| column.name.clone()).collect();
         return ctx.emit(unknown_column(place.clone(), key, "", &known));
     };
+
     match &column.mask {
         Some(mask) if !mask.is_keyed() => {
             let message = format!(
@@ -154,6 +160,7 @@ fn unsupported(format: MessageFormat, name: &str, ty: &DataType) -> Option<Strin
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let is_collection = |ty: &DataType| matches!(ty, DataType::List(_) | DataType::Map(..));
+
     match ty {
         _ if format == MessageFormat::Json => None,
         _ if !is_name => Some(format!(

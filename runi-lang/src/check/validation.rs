@@ -23,6 +23,7 @@ pub fn validation(
         offset: 0,
         line: 1,
     };
+
     let node = Node {
         id: NodeId(0),
         name: "data".to_owned(),
@@ -38,6 +39,7 @@ pub fn validation(
         contract: None,
         origin: Origin::default(),
     };
+
     let scenario = format!("{data} against {}", entry.binding.contract.name);
     Pipeline {
         feature: "contract validate".to_owned(),

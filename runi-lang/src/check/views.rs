@@ -56,6 +56,7 @@ fn facts(col: &TracedColumn, scenario: &ScenarioDef) -> ColumnFacts {
                 origin.column.clone(),
             ))
         });
+
     let mut sensitive = Vec::new();
     for influencer in col.value.iter().chain(col.presence().iter()) {
         let labels: Vec<String> = influencer
@@ -68,6 +69,7 @@ fn facts(col: &TracedColumn, scenario: &ScenarioDef) -> ColumnFacts {
     }
     sensitive.sort_unstable();
     sensitive.dedup();
+
     ColumnFacts {
         name: col.column.name.clone(),
         ty: col.column.ty.to_string(),

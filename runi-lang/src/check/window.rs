@@ -43,12 +43,14 @@ impl ScenarioChecker<'_, '_> {
             .iter()
             .position(|view| on.is_none_or(|on| find(&view.cols, on).is_some()))
             .unwrap_or(0);
+
         let Some(view) = self.views.get_mut(at).filter(|view| !view.is_broken) else {
             return;
         };
         let Some(kind) = add_columns(self.ctx, window, view.node, &mut view.cols) else {
             return;
         };
+
         if matches!(kind, NodeKind::Query(_)) {
             let labels = find(&view.cols, "window_start")
                 .map(|start| start.value.clone())
@@ -56,6 +58,7 @@ impl ScenarioChecker<'_, '_> {
             view.rows
                 .add(self.ctx.place(window.range), "the `@window`", labels);
         }
+
         let (name, cols) = (format!("{}#window", view.name), view.cols.clone());
         let node = self.add_node(name, &cols, kind, window.range);
         if let Some(view) = self.views.get_mut(at) {
@@ -73,6 +76,7 @@ impl ScenarioChecker<'_, '_> {
         else {
             return;
         };
+
         let source = self
             .scenario
             .sources
@@ -85,6 +89,7 @@ impl ScenarioChecker<'_, '_> {
         }) else {
             return;
         };
+
         let contract = self.ctx.contract_of(&source.args);
         if contract.is_some_and(|entry| !entry.binding.contract.keys.is_empty()) {
             self.ctx.emit(types::bad_window(
@@ -113,6 +118,7 @@ fn add_columns(
         ));
         return None;
     };
+
     let event = find(cols, &on.value).cloned();
     match &event {
         None => ctx.emit(unknown_column(
@@ -139,8 +145,10 @@ fn add_columns(
         }
         Some(_) => {}
     }
+
     check_session_keys(ctx, window, cols);
     check_durations(ctx, window);
+
     let ty = column_type(window, event.as_ref());
     let input = cols.clone();
     for name in ["window_start", "window_end"] {
@@ -148,6 +156,7 @@ fn add_columns(
             ctx.emit(types::column_conflict(place.clone(), name));
             continue;
         }
+
         let nullable = event.as_ref().is_none_or(|event| event.column.nullable);
         let mut col = TracedColumn::new(Column {
             name: name.to_owned(),
@@ -162,9 +171,11 @@ fn add_columns(
         }
         cols.push(col);
     }
+
     if ctx.error_count() > errors_before {
         return None;
     }
+
     // `date_bin` returns the unit of its argument, so it would cut off the fractions that the windows need.
     let is_finer = event.as_ref().is_some_and(|event| {
         matches!(event.column.ty, DataType::Timestamp { .. }) && event.column.ty != ty
@@ -215,6 +226,7 @@ fn check_durations(ctx: &CheckContext<'_>, window: &WindowTag) {
     let report = |message: &str, help: &str| {
         ctx.emit(types::bad_window(ctx.place(window.range), message, help))
     };
+
     let durations = [window.length, window.every, window.session];
     if durations.iter().all(Option::is_none) {
         report(
@@ -298,19 +310,23 @@ fn computation(
             min_group: None,
         })
     };
+
     let columns = input
         .iter()
         .map(|name| quote_name(name))
         .collect::<Vec<_>>()
         .join(", ");
+
     if let Some(gap) = window.session {
         let keys: Vec<String> = window.by.iter().map(|by| quote_name(&by.value)).collect();
         return Some(query(session(gap, &event, &columns, &keys, ty)));
     }
+
     let length = window.length?;
     if let Some(every) = window.every {
         return Some(query(sliding(length, every, &event, &columns, ty)));
     }
+
     let start = format!("date_bin({}, {event})", interval(length.ms));
     let end = format!("{start} + {}", interval(length.ms));
     let assigned = vec![
@@ -335,6 +351,7 @@ fn sliding(length: Duration, every: Duration, event: &str, columns: &str, ty: &D
         unit: TimeUnit::Microsecond,
         zone: zone(ty),
     };
+
     let newest = format!(
         "arrow_cast({}, 'Int64')",
         cast_sql(
@@ -347,6 +364,7 @@ fn sliding(length: Duration, every: Duration, event: &str, columns: &str, ty: &D
         &micros,
     );
     let end = format!("\"#start\" + {}", interval(length.ms));
+
     format!(
         "select {columns}, {} as window_start, {} as window_end from (select {columns}, \"#hop\", {start} as \"#start\" \
          from unnest(range(0, {hops})) as \"#hops\"(\"#hop\") cross join input) as \"#windows\" \

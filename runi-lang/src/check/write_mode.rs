@@ -31,6 +31,7 @@ pub(crate) fn write_mode(
             .named(argument)
             .map_or_else(|| ctx.place(sink.range), |value| ctx.place(value.range))
     };
+
     let delete = sink.args.named("delete").and_then(|value| {
         let sql = SpannedSql {
             text: value.value.as_str().to_owned(),
@@ -42,6 +43,7 @@ pub(crate) fn write_mode(
         rows.add(ctx.place(sql.range), "`delete=`", labels);
         Some(sql.text)
     });
+
     let is_written = |name: &&&str| {
         entry.map_or_else(
             || find(cols, name).is_some(),
@@ -61,6 +63,7 @@ pub(crate) fn write_mode(
             "remove the field from the contract of the sink, or `metadata=true`",
         ));
     }
+
     let mode = span_of("mode");
     let contract = entry.map(|entry| &entry.binding.contract);
     match endpoint.mode {
@@ -131,6 +134,7 @@ fn check_history_masks(
     for col in cols.iter().filter(|col| mask(col).is_none()) {
         rows.add(mode.clone(), "`mode=history`", col.value.clone());
     }
+
     if let Some(col) = cols.iter().find(|col| mask(col) == Some(&Mask::Encrypt)) {
         let message = format!(
             "`mode=history` cannot tell whether `{}` has changed, because each encryption differs",
@@ -161,6 +165,7 @@ fn replaced_by(
         .flat_map(|names| names.split(','))
         .map(|name| name.trim().to_owned())
         .collect();
+
     let names = [&endpoint.by, &endpoint.partition, &written]
         .into_iter()
         .find(|names| !names.is_empty());
@@ -172,6 +177,7 @@ fn replaced_by(
             help,
         ));
     }
+
     let place = ctx.place(
         sink.args
             .named("by")
@@ -185,6 +191,7 @@ fn replaced_by(
         entry,
         cols,
     );
+
     for (column, mask) in &columns {
         if column.ty.has_json() {
             let message = format!(
@@ -221,6 +228,7 @@ fn replaced_by(
             ));
         }
     }
+
     columns.into_iter().map(|(column, _)| column.name).collect()
 }
 
@@ -246,6 +254,7 @@ pub(crate) fn partition(
         entry,
         cols,
     );
+
     if endpoint.has_partition_files() {
         let mut written = entry.map_or_else(
             || names(cols),
@@ -272,6 +281,7 @@ pub(crate) fn partition(
             check_directory(checker, endpoint.mode, &column.name, mask.as_ref(), &place)
         });
     }
+
     for (column, mask) in &columns {
         // The rows of a table are in the order of its partitions.
         find(cols, &column.name)
@@ -296,6 +306,7 @@ pub(crate) fn partition(
             ));
         }
     }
+
     columns.into_iter().map(|(column, _)| column.name).collect()
 }
 
@@ -364,6 +375,7 @@ fn key(
             .emit(connector_argument(place.clone(), message, help));
         None
     };
+
     let Some(contract) = contract else {
         return reject(
             format!("`mode={mode}` needs a contract with a key"),
@@ -378,6 +390,7 @@ fn key(
             format!("add `@key(…)` to `{name}`, with the fields that identify a row"),
         );
     };
+
     if key.on_fail.unwrap_or(contract.on_fail) == OnFail::Warn {
         let message = format!(
             "two rows with the same key would both be written, because `{name}` only warns about them"
@@ -390,6 +403,7 @@ fn key(
             ),
         );
     }
+
     let mask = |column: &String| contract.field(column)?.sensitivity.mask.clone();
     let changes = |mask: &Mask| !mask.is_keyed();
     if let Some((column, mask)) = key
@@ -403,6 +417,7 @@ fn key(
         );
         return reject(message, "use `@mask(hash)`, or another key".to_owned());
     }
+
     Some(key.columns.clone())
 }
 
@@ -422,11 +437,13 @@ fn versioned_key(
         .filter(is_time)
         .zip(to)
         .is_some_and(|(from, to)| from.ty == to.ty && !is_never_null(contract, VALID_TO));
+
     let (times, by): (Vec<String>, Vec<String>) =
         key.into_iter().partition(|column| column == VALID_FROM);
     if has_times && !times.is_empty() && !by.is_empty() {
         return Some(by);
     }
+
     let by = if by.is_empty() {
         "id".to_owned()
     } else {
@@ -462,6 +479,7 @@ pub(crate) fn add_end(
     else {
         return input;
     };
+
     let mut end = TracedColumn::new(Column {
         name: VALID_TO.to_owned(),
         ty: field.ty.clone(),
@@ -472,6 +490,7 @@ pub(crate) fn add_end(
         .into_iter()
         .for_each(|start| end.derive_from(start, Influence::Identity));
     cols.push(end);
+
     let actions = vec![RowAction::Assign(vec![(
         VALID_TO.to_owned(),
         cast_sql("null", &field.ty),

@@ -145,6 +145,7 @@ pub fn check(db: &dyn Db, file: FileInput) -> Arc<FileCheck> {
     lock(db.counters()).checked += 1;
     let path: &str = file.path(db);
     let model = model(db, file);
+
     let Some(engine) = db.engine() else {
         let checked = CheckedFeature {
             diagnostics: model.diagnostics.clone(),
@@ -155,6 +156,7 @@ pub fn check(db: &dyn Db, file: FileInput) -> Arc<FileCheck> {
             dependencies: Vec::new(),
         });
     };
+
     let lookup = lookup::DbLookup::new(db);
     let mut checked = match &model.items {
         Items::Contracts(contracts) => CheckedFeature {
@@ -163,12 +165,14 @@ pub fn check(db: &dyn Db, file: FileInput) -> Arc<FileCheck> {
         },
         Items::Feature(feature) => check_feature(path, feature, &lookup, engine),
     };
+
     checked
         .diagnostics
         .retain(|found| !follows_from_unclosed(found, &model.diagnostics, file.text(db)));
     checked
         .diagnostics
         .extend(model.diagnostics.iter().cloned());
+
     Arc::new(FileCheck {
         checked,
         dependencies: lookup.into_dependencies(),
@@ -255,6 +259,7 @@ pub fn set_world(
         .new(db);
         return;
     };
+
     if !Arc::ptr_eq(world.index(db), index) {
         world
             .set_index(db)

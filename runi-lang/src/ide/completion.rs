@@ -39,6 +39,7 @@ impl WorkspaceAnalysis {
         functions: impl FnOnce() -> Functions,
     ) -> Option<Completions> {
         let document = self.document(path)?;
+
         let before = document
             .text
             .get(..usize::from(offset))?
@@ -49,17 +50,20 @@ impl WorkspaceAnalysis {
         let before = before
             .strip_suffix(if is_tag { '@' } else { '$' })
             .unwrap_or(before);
+
         let range = TextRange::new(TextSize::of(before), offset);
         let line = before
             .rsplit(['\n', '\r'])
             .next()
             .unwrap_or_default()
             .trim_start();
+
         let mut completer = Completer {
             document: &document,
             offset,
             items: Vec::new(),
         };
+
         let current = document.token_before(offset);
         let is_inside = current
             .as_ref()
@@ -90,6 +94,7 @@ impl WorkspaceAnalysis {
                 );
             }
         }
+
         Some(Completions {
             range,
             items: completer.items,
@@ -204,6 +209,7 @@ impl<'d> Completer<'d> {
         else {
             return self.keywords();
         };
+
         let above = |kind: SyntaxKind| parent.ancestors().find(|node| node.kind() == kind);
         let closes_list =
             previous.kind() == SyntaxKind::RParen && parent.kind() == SyntaxKind::ArgList;
@@ -218,9 +224,11 @@ impl<'d> Completer<'d> {
                 self.sql(Some(&tag), qualifier.as_deref(), functions());
             }
         }
+
         if line.is_empty() {
             return self.keywords();
         }
+
         let declared = parent
             .parent()
             .map(|node| node.kind())
@@ -268,6 +276,7 @@ impl<'d> Completer<'d> {
                 .find(|(name, ..)| name == wanted)
                 .map(|(_, value, _)| value.as_str())
         };
+
         let used = self.scenario().and_then(|scenario| {
             let step = scenario
                 .steps
@@ -276,6 +285,7 @@ impl<'d> Completer<'d> {
             self.document.definition_of(scenario, step)
         });
         let params = used.as_ref().map_or(&[][..], |entry| &entry.params);
+
         if previous.kind() == SyntaxKind::Eq {
             let Some((name, _)) = previous
                 .parent()
@@ -292,6 +302,7 @@ impl<'d> Completer<'d> {
                     .map(|param| &param.ty),
             );
         }
+
         if tag == "references" && previous.text() == "." {
             let entry = previous
                 .prev_token()
@@ -303,6 +314,7 @@ impl<'d> Completer<'d> {
                 ))
             });
         }
+
         match (tag.as_str(), previous.kind()) {
             ("references", SyntaxKind::Comma) => {
                 self.add_all(OutlineKind::Contract, self.document.lookup.contract_names())
@@ -313,6 +325,7 @@ impl<'d> Completer<'d> {
             (_, SyntaxKind::Comma) => {}
             _ => return,
         }
+
         for param in params
             .iter()
             .filter(|param| value_of(&param.name).is_none())
@@ -323,6 +336,7 @@ impl<'d> Completer<'d> {
                 param.ty.to_string(),
             );
         }
+
         let of_type = value_of("type")
             .and_then(ConnectorType::find)
             .into_iter()
@@ -345,6 +359,7 @@ impl<'d> Completer<'d> {
     fn value(&mut self, tag: &str, argument: &str, param: Option<&ParamType>) {
         let document = self.document;
         self.add_all(OutlineKind::Value, vocabulary::values(tag, argument));
+
         match (tag, argument, param) {
             ("source" | "sink", "contract", _) | ("contract", "", _) => {
                 self.add_all(OutlineKind::Contract, document.lookup.contract_names())
@@ -413,6 +428,7 @@ impl<'d> Completer<'d> {
     fn with_scope(&mut self, work: impl FnOnce(&mut Self, SqlScope<'_>)) {
         let (document, offset) = (self.document, self.offset);
         let Some(item) = self.item() else { return };
+
         if let Some(scenario) = self.scenario() {
             let tables = document.tables(scenario, true);
             let steps = scenario
@@ -425,6 +441,7 @@ impl<'d> Completer<'d> {
                 .take_while(|line| line.text_range().start() < offset)
                 .last();
             let tag = line.map(|line| tag_name(&line)).unwrap_or_default();
+
             let scope = match steps.checked_sub(1) {
                 Some(index)
                     if tag == "step" || tags_at(TagPosition::Step).any(|name| name == tag) =>
@@ -437,6 +454,7 @@ impl<'d> Completer<'d> {
             };
             return work(self, scope);
         }
+
         match &document.model.items {
             Items::Feature(feature) => {
                 let Some(step) = feature
@@ -481,6 +499,7 @@ impl<'d> Completer<'d> {
                 )
             });
         }
+
         let body = tag.and_then(|tag| {
             tag.descendants()
                 .find(|node| node.kind() == SyntaxKind::Body)
@@ -495,6 +514,7 @@ impl<'d> Completer<'d> {
                 .iter()
                 .rfind(|word| word.range.end() < offset)
                 .is_some_and(|word| word.is("from") || word.is("join"));
+
         self.with_scope(|this, scope| {
             let read = scope.read_by(&words);
             if let Some(qualifier) = qualifier {
@@ -503,6 +523,7 @@ impl<'d> Completer<'d> {
                     .into_iter()
                     .for_each(|table| this.columns(table));
             }
+
             if is_query && !wants_table {
                 let mut tables: Vec<&VisibleTable> = read.iter().map(|read| read.table).collect();
                 tables.dedup_by(|a, b| a.name == b.name);
@@ -511,12 +532,14 @@ impl<'d> Completer<'d> {
                 }
                 tables.into_iter().for_each(|table| this.columns(table));
             }
+
             if is_query {
                 return this.add_all(
                     OutlineKind::Table,
                     scope.earlier.iter().map(|table| written(&table.name)),
                 );
             }
+
             scope
                 .input
                 .into_iter()
@@ -536,6 +559,7 @@ impl<'d> Completer<'d> {
                 });
             }
         });
+
         if qualifier.is_none() && !wants_table {
             let of_plugins = self
                 .document

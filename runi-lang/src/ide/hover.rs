@@ -31,6 +31,7 @@ impl WorkspaceAnalysis {
         let Some(name) = document.name_at(offset) else {
             return built_in(&document, offset, functions);
         };
+
         let (code, notes) = match (&name.column, &name.symbol) {
             (Some(column), _) => (declaration(column), self.about_column(column, path)),
             (None, Symbol::View { item, name }) => about_view(&document, *item, name)?,
@@ -73,6 +74,7 @@ impl WorkspaceAnalysis {
                 )
             }
         };
+
         Some(HoverInfo {
             range: name.range,
             code,
@@ -111,12 +113,14 @@ impl WorkspaceAnalysis {
                 field.map(|field| format!("Contract `{contract}`: `{}`", one_line(&field))),
             );
         }
+
         notes.extend(
             column
                 .sensitive
                 .iter()
                 .map(|(field, labels)| format!("Sensitive: `{field}` is `{labels}`")),
         );
+
         let origins = column.origins.iter().map(|(origin, influence)| {
             let how = match influence {
                 Influence::Identity => "unchanged",
@@ -184,6 +188,7 @@ fn about_view(
         .find(|scenario| scenario.range.start() == item)?;
     let tables = document.tables(scenario, true);
     let table = SqlScope::after(&tables, scenario, 0).table(name)?;
+
     let line = |column: &ColumnFacts| {
         format!(
             "\n  {}{}",
@@ -198,6 +203,7 @@ fn about_view(
     let code = std::iter::once(name.to_owned())
         .chain(table.columns.iter().map(line))
         .collect();
+
     let mut notes = Vec::new();
     if let Some(source) = scenario.sources.iter().find(|source| source.view() == name) {
         notes.extend(
@@ -217,6 +223,7 @@ fn about_view(
         sources.dedup();
         notes.extend((!sources.is_empty()).then(|| format!("Lineage: {}", sources.join(", "))));
     }
+
     if table.columns.is_empty() {
         notes.push("Its columns are unknown, because of an error in it or above it.".to_owned());
     }
@@ -233,6 +240,7 @@ fn built_in(
     let token = tokens(&document.tree)
         .find(|token| is_word(token.kind()) && token.text_range().contains_inclusive(offset))?;
     let range = token.text_range();
+
     if let Some(name) = token.text().strip_prefix('@') {
         let tag = vocabulary::tag(name)?;
         return Some(HoverInfo {
@@ -241,6 +249,7 @@ fn built_in(
             notes: vec![tag.meaning.to_owned()],
         });
     }
+
     let is_call = token
         .next_token()
         .is_some_and(|next| next.kind() == SyntaxKind::LParen)

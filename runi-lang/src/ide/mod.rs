@@ -157,11 +157,13 @@ impl FullCheck {
                 }
             }
         };
+
         let mut instance = BufferedWorkspace {
             workspace: workspace.at_time(now),
             files,
         };
         let report = instance.check(self.texts, &self.settings)?;
+
         let mut by_path: BTreeMap<String, Vec<Diagnostic>> = BTreeMap::new();
         for diagnostic in report.diagnostics {
             let path = if diagnostic.place.path.is_empty() {
@@ -171,6 +173,7 @@ impl FullCheck {
             };
             by_path.entry(path.to_owned()).or_default().push(diagnostic);
         }
+
         let split = |(path, all): (String, Vec<Diagnostic>)| {
             let text = report.sources.get(&path).cloned().unwrap_or_default();
             let found = own_problems(&instance.workspace, &path, &text);
@@ -182,6 +185,7 @@ impl FullCheck {
             let (own, shared) = all.into_iter().partition(is_own);
             (path, FileDiagnostics { own, shared })
         };
+
         let problems = by_path.into_iter().map(split).collect();
         Ok((instance, problems))
     }
@@ -271,9 +275,11 @@ impl WorkspaceAnalysis {
         if self.edited.is_empty() {
             return BTreeSet::new();
         }
+
         let mut paths = std::mem::take(&mut self.edited);
         let BufferedWorkspace { workspace, files } = &mut self.current;
         let (counts, disk_calls) = (workspace.counts(), files.calls());
+
         let readable = self
             .texts
             .iter()
@@ -287,6 +293,7 @@ impl WorkspaceAnalysis {
                 .iter()
                 .map(ToString::to_string),
         );
+
         for (path, text) in paths
             .iter()
             .filter_map(|path| self.texts.get_key_value(path))
@@ -294,6 +301,7 @@ impl WorkspaceAnalysis {
             self.problems.entry(path.clone()).or_default().own =
                 own_problems(workspace, path, text);
         }
+
         let counts = workspace.counts().since(counts);
         self.work = BufferCheckStats {
             parsed: counts.parsed,
@@ -330,11 +338,13 @@ impl WorkspaceAnalysis {
         self.settled = finished.revision;
         let earlier = std::mem::replace(&mut self.current, instance);
         self.spare = std::mem::replace(&mut self.is_loaded, true).then_some(earlier);
+
         if !self.is_settled() {
             // Its ranges are those of older texts, but it knows the disk.
             self.edited.extend(self.texts.keys().cloned());
             return Ok(self.check_buffers());
         }
+
         let workspace = &self.current.workspace;
         for (path, text) in self
             .texts
@@ -343,6 +353,7 @@ impl WorkspaceAnalysis {
         {
             problems.entry(path.clone()).or_default().own = own_problems(workspace, path, text);
         }
+
         let before = std::mem::replace(&mut self.problems, problems);
         let changed = before
             .keys()
@@ -366,6 +377,7 @@ impl WorkspaceAnalysis {
         let Some(FileDiagnostics { own, shared }) = self.problems.get(path) else {
             return Vec::new();
         };
+
         // The ranges of these fixes may be in any file, so they only hold until the next change.
         let shared = shared.iter().map(|one| Diagnostic {
             fixes: if self.is_settled() {
@@ -375,6 +387,7 @@ impl WorkspaceAnalysis {
             },
             ..one.clone()
         });
+
         let mut all: Vec<Diagnostic> = own.iter().cloned().chain(shared).collect();
         all.sort_by_cached_key(|one| {
             (

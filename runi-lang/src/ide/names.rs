@@ -58,11 +58,13 @@ impl EditorDocument<'_> {
             found: Vec::new(),
         };
         let touches = |item: TextRange| item.intersect(range).is_some();
+
         for contract in children(&self.tree, SyntaxKind::Contract)
             .filter(|contract| touches(contract.text_range()))
         {
             finder.contract(&contract);
         }
+
         for step in self
             .feature()
             .into_iter()
@@ -72,6 +74,7 @@ impl EditorDocument<'_> {
             (finder.item, finder.has_views) = (step.range.start(), false);
             finder.definition(step);
         }
+
         for scenario in self
             .feature()
             .into_iter()
@@ -81,6 +84,7 @@ impl EditorDocument<'_> {
             (finder.item, finder.has_views) = (scenario.range.start(), true);
             finder.scenario(scenario, &self.tables(scenario, with_columns));
         }
+
         finder.found
     }
 
@@ -178,6 +182,7 @@ impl OccurrenceFinder<'_> {
         let Some(column) = tables.into_iter().find_map(|table| table.column(name)) else {
             return false;
         };
+
         let (symbol, role) = match &column.field {
             Some((contract, field)) if field == name => (
                 Symbol::Field {
@@ -194,6 +199,7 @@ impl OccurrenceFinder<'_> {
                 role,
             ),
         };
+
         self.found.push(SymbolOccurrence {
             range,
             symbol,
@@ -213,12 +219,14 @@ impl OccurrenceFinder<'_> {
             Symbol::Contract(contract.clone()),
             OccurrenceRole::Definition,
         );
+
         let fields: Vec<_> = children(node, SyntaxKind::Field)
             .filter_map(|field| child_text(&field, SyntaxKind::Name))
             .collect();
         for (name, range) in &fields {
             self.field(&contract, name, *range, OccurrenceRole::Definition);
         }
+
         for tag in children(node, SyntaxKind::Tag) {
             let name = tag_name(&tag);
             for (argument, value, range) in arguments(&tag) {
@@ -244,6 +252,7 @@ impl OccurrenceFinder<'_> {
                     _ => {}
                 }
             }
+
             for body in children(&tag, SyntaxKind::Body) {
                 let words = words(&body.to_string(), body.text_range().start());
                 for (at, word) in words.iter().enumerate() {
@@ -270,6 +279,7 @@ impl OccurrenceFinder<'_> {
             Symbol::Step(step_entry(self.document.path, step).key),
             OccurrenceRole::Definition,
         );
+
         let tables = self.document.tables_of_step(step);
         let scope = SqlScope::of_definition(&tables);
         for param in &step.params {
@@ -288,11 +298,13 @@ impl OccurrenceFinder<'_> {
                 );
             }
         }
+
         for (columns, table) in [(&step.needs, scope.input), (&step.gives, scope.output)] {
             for (name, _) in columns {
                 self.column(table, &name.value, name.range, OccurrenceRole::Definition);
             }
         }
+
         self.body(&step.body, scope);
     }
 
@@ -305,6 +317,7 @@ impl OccurrenceFinder<'_> {
                 OccurrenceRole::Use,
             );
         }
+
         for source in &scenario.sources {
             self.contract_argument(source.args.named("contract"));
             match &source.name {
@@ -312,6 +325,7 @@ impl OccurrenceFinder<'_> {
                 None => self.unnamed_view(source.view(), source.range),
             }
         }
+
         for index in 0..scenario.steps.len() {
             self.step(scenario, index, SqlScope::of_step(tables, scenario, index));
         }
@@ -328,12 +342,14 @@ impl OccurrenceFinder<'_> {
                 self.contract_use(contract, range);
             }
         }
+
         for sink in &scenario.sinks {
             self.contract_argument(sink.args.named("contract"));
             if let SinkRoute::When(sql) = &sink.route {
                 self.sql(sql, SqlScope::after(tables, scenario, sink.after));
             }
         }
+
         let last = SqlScope::after(tables, scenario, scenario.steps.len());
         scenario
             .checks
@@ -349,6 +365,7 @@ impl OccurrenceFinder<'_> {
                 self.view(&word.text, word.range, OccurrenceRole::Use);
             }
         }
+
         for name in scenario.narration.iter().flat_map(|line| &line.names) {
             if last.table(&name.value).is_some() {
                 self.view(&name.value, name.range, OccurrenceRole::Use);
@@ -363,6 +380,7 @@ impl OccurrenceFinder<'_> {
                 );
             }
         }
+
         for column in scenario
             .window
             .iter()
@@ -375,6 +393,7 @@ impl OccurrenceFinder<'_> {
             .iter()
             .flat_map(|quality| &quality.of)
             .for_each(|of| self.view(&of.value, of.range, OccurrenceRole::Use));
+
         self.tests(scenario, last);
     }
 
@@ -392,6 +411,7 @@ impl OccurrenceFinder<'_> {
                 .named_inputs(&sources)
                 .for_each(|(name, _)| self.view(&name.value, name.range, OccurrenceRole::Use));
         }
+
         for given in scenario.examples.iter().flat_map(|example| &example.input) {
             given
                 .name
@@ -405,6 +425,7 @@ impl OccurrenceFinder<'_> {
                 self.column(table, &column.value, column.range, OccurrenceRole::Use);
             }
         }
+
         for column in scenario
             .examples
             .iter()
@@ -424,6 +445,7 @@ impl OccurrenceFinder<'_> {
         let Some(step) = scenario.steps.get(index) else {
             return;
         };
+
         let used = self.document.definition_of(scenario, step);
         if let Some(entry) = &used {
             self.add(
@@ -453,6 +475,7 @@ impl OccurrenceFinder<'_> {
                 }
             }
         }
+
         match &step.alias {
             Some(alias) => self.view(&alias.value, alias.range, OccurrenceRole::Definition),
             None if step.body.is_empty() => self.unnamed_view(step.name.value.clone(), step.range),
@@ -462,6 +485,7 @@ impl OccurrenceFinder<'_> {
                 OccurrenceRole::Definition,
             ),
         }
+
         step.from
             .iter()
             .for_each(|from| self.view(&from.value, from.range, OccurrenceRole::Use));
@@ -498,6 +522,7 @@ impl OccurrenceFinder<'_> {
                     OccurrenceRole::Use,
                 );
             }
+
             // The signature of a reusable step defines its columns.
             let role = if self.has_views {
                 OccurrenceRole::Definition
@@ -513,6 +538,7 @@ impl OccurrenceFinder<'_> {
                 );
             }
         }
+
         let after = SqlScope {
             input: scope.output,
             output: scope.input,
@@ -534,6 +560,7 @@ impl OccurrenceFinder<'_> {
         let words = words(&sql.text, sql.range.start());
         let read = scope.read_by(&words);
         let is_alias = |name: &str| read.iter().any(|read| read.alias.as_deref() == Some(name));
+
         for (at, word) in words
             .iter()
             .enumerate()
@@ -545,6 +572,7 @@ impl OccurrenceFinder<'_> {
                 read.word == at
                     || qualifies && read.table.name == word.text && !is_alias(&word.text)
             });
+
             if back(1).is_some_and(|previous| previous.is(".")) {
                 self.column(
                     back(2).and_then(|table| scope.qualified(&table.text, &read)),

@@ -48,6 +48,7 @@ impl WorkspaceAnalysis {
         else {
             return Vec::new();
         };
+
         let mut found = Vec::new();
         for path in self.files_with(&name.symbol, path) {
             let names = self
@@ -61,6 +62,7 @@ impl WorkspaceAnalysis {
                     .map(|name| (path.clone(), name.range)),
             );
         }
+
         found
     }
 

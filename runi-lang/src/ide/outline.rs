@@ -98,6 +98,7 @@ impl WorkspaceAnalysis {
         let Some(document) = self.document(path) else {
             return Vec::new();
         };
+
         let mut items = Vec::new();
         for contract in children(&document.tree, SyntaxKind::Contract) {
             let Some((name, name_range)) = child_text(&contract, SyntaxKind::Name) else {
@@ -114,6 +115,7 @@ impl WorkspaceAnalysis {
                     name_range,
                 ))
             });
+
             items.push(
                 OutlineItem::new(
                     OutlineKind::Contract,
@@ -125,6 +127,7 @@ impl WorkspaceAnalysis {
                 .with(fields.collect()),
             );
         }
+
         let Some(feature) = document.feature() else {
             return items;
         };
@@ -141,6 +144,7 @@ impl WorkspaceAnalysis {
                 .with(examples),
             );
         }
+
         for scenario in &feature.scenarios {
             let table = |name: &str, detail: &str, range: TextRange| {
                 OutlineItem::new(OutlineKind::Table, name, detail, range, range)
@@ -163,6 +167,7 @@ impl WorkspaceAnalysis {
                     step.name.range,
                 ));
             }
+
             parts.extend(
                 scenario
                     .sinks
@@ -171,6 +176,7 @@ impl WorkspaceAnalysis {
                     .map(|(sink, name)| table(&name, "sink", sink.range)),
             );
             parts.extend(scenario.examples.iter().map(OutlineItem::of_example));
+
             items.push(
                 OutlineItem::new(
                     OutlineKind::Scenario,
@@ -182,6 +188,7 @@ impl WorkspaceAnalysis {
                 .with(parts),
             );
         }
+
         items.sort_by_key(|item| item.range.start());
         items
     }
@@ -212,6 +219,7 @@ impl WorkspaceAnalysis {
                 }
             }
         }
+
         found.sort_by_key(|(rank, ..)| *rank);
         let items = found
             .into_iter()
@@ -240,6 +248,7 @@ impl WorkspaceAnalysis {
         let Some(feature) = document.as_ref().and_then(|document| document.feature()) else {
             return Vec::new();
         };
+
         let mut lenses = Vec::new();
         for step in &feature.steps {
             lenses.extend(test_lenses(
@@ -248,6 +257,7 @@ impl WorkspaceAnalysis {
                 step.examples.iter().map(|example| example.range),
             ));
         }
+
         for scenario in &feature.scenarios {
             let sources = scenario
                 .sources
@@ -264,6 +274,7 @@ impl WorkspaceAnalysis {
                     action: LensAction::Preview(format!("{}.{view}", slug(&scenario.name.value))),
                 });
             }
+
             let tests = scenario
                 .examples
                 .iter()
@@ -275,6 +286,7 @@ impl WorkspaceAnalysis {
                 tests.chain(scenario.synthetic.iter().map(|rows| rows.range)),
             ));
         }
+
         lenses.sort_by_key(|lens| lens.range.start());
         lenses
     }

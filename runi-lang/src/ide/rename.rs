@@ -119,6 +119,7 @@ impl WorkspaceAnalysis {
                 new: new.to_owned(),
             });
         }
+
         // The editor may not have told of all changes on disk.
         let before = self.current.check(self.texts.clone(), &self.settings)?;
         let (symbol, _) = self.rename_target(path, offset)?;
@@ -130,6 +131,7 @@ impl WorkspaceAnalysis {
                 new: new.to_owned(),
             });
         }
+
         let field = match &symbol {
             Symbol::Field { name, .. } if name == new => return Ok(RenameEdits::default()),
             Symbol::Field { contract, name } => {
@@ -138,12 +140,14 @@ impl WorkspaceAnalysis {
             _ => None,
         };
         let (edits, texts) = self.collect_edits(path, &symbol, field.as_ref(), new)?;
+
         let columns = |analysis: &Self, expected| {
             field
                 .as_ref()
                 .map(|field| field.columns(analysis, expected))
                 .unwrap_or_default()
         };
+
         let expected = columns(self, true);
         let after = self.current.check(texts.clone(), &self.settings);
         let originals = std::mem::replace(&mut self.texts, texts);
@@ -151,6 +155,7 @@ impl WorkspaceAnalysis {
         let actual = catch_unwind(AssertUnwindSafe(|| columns(self, false)));
         self.texts = originals;
         let actual = actual.unwrap_or_else(|panic| resume_unwind(panic));
+
         let restored = self.current.check(self.texts.clone(), &self.settings);
         if let Some(found) = new_problem(&before, &restored.and(after)?) {
             return Err(RenameError::NewError {
@@ -160,6 +165,7 @@ impl WorkspaceAnalysis {
                 message: found.message.clone(),
             });
         }
+
         match expected
             .iter()
             .find(|(view, columns)| actual.get(*view) != Some(*columns))
@@ -187,6 +193,7 @@ impl WorkspaceAnalysis {
             }
             (None, _) => (self.files_with(symbol, path), Vec::new()),
         };
+
         let (mut edits, mut texts) = (Vec::new(), self.texts.clone());
         for path in paths {
             let Some(document) = self.document(&path) else {
@@ -196,6 +203,7 @@ impl WorkspaceAnalysis {
                 || Ok(document.renames(symbol, new)),
                 |field| field.edits(&document),
             )?;
+
             // After any error, the columns of the next steps may be unknown.
             let problems = if field.is_some() {
                 self.current.workspace.problems_of(&path)
@@ -211,6 +219,7 @@ impl WorkspaceAnalysis {
                     message: error.message.clone(),
                 });
             }
+
             if own.is_empty() {
                 continue;
             }
@@ -220,6 +229,7 @@ impl WorkspaceAnalysis {
                     name: name.to_string(),
                 });
             }
+
             own.sort_by_key(|(range, _)| (range.start(), range.end()));
             own.dedup();
             let mut text = document.text.to_string();
@@ -233,6 +243,7 @@ impl WorkspaceAnalysis {
                 text,
             }));
         }
+
         Ok((edits, texts))
     }
 }
@@ -267,11 +278,13 @@ impl EditorDocument<'_> {
         else {
             return None;
         };
+
         let is_edited = |scenario: &&ScenarioDef| {
             edits
                 .iter()
                 .any(|(range, _)| scenario.range.contains_range(*range))
         };
+
         self.feature()?
             .scenarios
             .iter()
@@ -305,6 +318,7 @@ impl EditorDocument<'_> {
                 (name.range, new.to_owned())
             });
         }
+
         for scenario in self
             .feature()
             .into_iter()
@@ -352,6 +366,7 @@ impl EditorDocument<'_> {
                 _ => {}
             }
         }
+
         edits
     }
 }

@@ -67,6 +67,7 @@ impl<'a> FieldRename<'a> {
             paths: BTreeSet::new(),
             is_used: false,
         };
+
         let mut next = vec![contract.to_owned()];
         while let Some(contract) = next.pop() {
             if !rename.contracts.insert(contract.clone()) {
@@ -90,6 +91,7 @@ impl<'a> FieldRename<'a> {
                 rename.paths.insert(path.clone());
             }
         }
+
         rename
     }
 
@@ -136,6 +138,7 @@ impl<'a> FieldRename<'a> {
                 name
             }
         };
+
         for document in self.paths.iter().filter_map(|path| analysis.document(path)) {
             for scenario in self.scenarios(&document) {
                 for VisibleTable { name, columns } in document.tables(scenario, true) {
@@ -150,6 +153,7 @@ impl<'a> FieldRename<'a> {
                 }
             }
         }
+
         found
     }
 
@@ -169,6 +173,7 @@ impl<'a> FieldRename<'a> {
             }
             ranges.extend(self.uses(document, scenario, &tables));
         }
+
         for contract in &self.contracts {
             let field = Symbol::Field {
                 contract: contract.clone(),
@@ -188,6 +193,7 @@ impl<'a> FieldRename<'a> {
                     .filter(|range| !is_in_scenario(range)),
             );
         }
+
         let mut edits: TextReplacements = ranges
             .into_iter()
             .map(|range| (range, self.new.to_owned()))
@@ -211,6 +217,7 @@ impl<'a> FieldRename<'a> {
             "rename the field by hand, and add `@renamed_from({}, to={new})` to its contract",
             readable_name(old)
         );
+
         if let Some(other) = contracts_of(scenario)
             .find(|used| !self.contracts.contains(*used) && document.has_field(used, old))
         {
@@ -227,6 +234,7 @@ impl<'a> FieldRename<'a> {
                 "has `since={old}`, so its earlier runs know this name; {by_hand}"
             ));
         }
+
         let mentions = |text: &str| {
             let words = words(text, TextSize::new(0));
             words
@@ -258,6 +266,7 @@ impl<'a> FieldRename<'a> {
                 .map(|(_, word)| word.range)
                 .collect::<Vec<_>>()
         };
+
         let in_args = |args: &TagArgs, names: &[&str]| {
             let texts = names
                 .iter()
@@ -268,6 +277,7 @@ impl<'a> FieldRename<'a> {
                 });
             texts.flatten().collect::<Vec<_>>()
         };
+
         // Such as `Order.amount`.
         let in_path = |path: &str, tag: TextRange| {
             let mut values = document.tree.descendants().filter(|node| {
@@ -280,10 +290,12 @@ impl<'a> FieldRename<'a> {
                 .end();
             Some(TextRange::new(end - TextSize::of(self.old), end))
         };
+
         let mut found: Vec<TextRange> = scenario
             .sql()
             .flat_map(|sql| in_sql(&sql.text, sql.range.start()))
             .collect();
+
         let mut views = Vec::new();
         for name in document.names(TextRange::empty(scenario.range.start()), true) {
             let is_in_sql = scenario
@@ -302,6 +314,7 @@ impl<'a> FieldRename<'a> {
             }
         }
         found.retain(|range| !views.contains(range));
+
         found.extend(
             scenario
                 .sinks
@@ -314,6 +327,7 @@ impl<'a> FieldRename<'a> {
                 .iter()
                 .flat_map(|golden| in_args(&golden.args, &["key", "columns", "ignore"])),
         );
+
         let of_steps = scenario.steps.iter().flat_map(|step| &step.releases);
         let releases = scenario
             .sources
@@ -328,6 +342,7 @@ impl<'a> FieldRename<'a> {
                 .flat_map(|step| &step.min_group)
                 .filter_map(|group| in_path(&group.value.of, group.range)),
         );
+
         found
     }
 
@@ -345,6 +360,7 @@ impl<'a> FieldRename<'a> {
             {
                 continue;
             }
+
             let reverse = children(&contract, SyntaxKind::Tag)
                 .filter(|tag| tag_name(tag) == "renamed_from")
                 .find(|tag| {
@@ -355,6 +371,7 @@ impl<'a> FieldRename<'a> {
                     };
                     has("", self.new) && has("to", self.old)
                 });
+
             let Some(part) = reverse.clone().or_else(|| contract.last_child()) else {
                 continue;
             };
@@ -366,6 +383,7 @@ impl<'a> FieldRename<'a> {
             else {
                 continue;
             };
+
             let rest = document.slice(TextRange::new(range.end(), TextSize::of(&*document.text)));
             let line_end =
                 range.end() + TextSize::of(rest.split(['\r', '\n']).next().unwrap_or_default());
@@ -375,6 +393,7 @@ impl<'a> FieldRename<'a> {
                 (None, _) => (TextRange::empty(line_end), format!("\n\n  {alias}")),
             });
         }
+
         edits
     }
 }
@@ -383,6 +402,7 @@ impl<'a> FieldRename<'a> {
 fn is_column(words: &[SqlWord], at: usize, tables: &[VisibleTable]) -> bool {
     let back = |count: usize| at.checked_sub(count).and_then(|before| words.get(before));
     let follows = |count: usize, text: &str| back(count).is_some_and(|word| word.is(text));
+
     let is_struct = |word: &SqlWord| {
         tables.iter().any(|table| {
             table
@@ -390,6 +410,7 @@ fn is_column(words: &[SqlWord], at: usize, tables: &[VisibleTable]) -> bool {
                 .is_some_and(|found| found.ty.starts_with("struct"))
         })
     };
+
     let is_in_cast = || {
         let mut depth = 0;
         let bracket = words.iter().take(at).rposition(|word| {
@@ -400,6 +421,7 @@ fn is_column(words: &[SqlWord], at: usize, tables: &[VisibleTable]) -> bool {
             .and_then(|bracket| words.get(bracket.checked_sub(1)?))
             .is_some_and(|name| name.is("cast") || name.is("try_cast"))
     };
+
     let is_type = follows(1, ":") && follows(2, ":") || follows(1, "as") && is_in_cast();
     let is_unit = follows(2, "extract") || follows(2, "interval");
     is_value(words, at)
@@ -433,6 +455,7 @@ impl EditorDocument<'_> {
                 .into_iter()
                 .flat_map(|column| &column.origins)
                 .filter(|(origin, _)| origin.column == field);
+
             let sources = origins.filter_map(|(origin, _)| {
                 scenario
                     .sources
@@ -450,6 +473,7 @@ impl EditorDocument<'_> {
                     .collect(),
             );
         }
+
         links
     }
 }

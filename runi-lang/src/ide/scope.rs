@@ -71,6 +71,7 @@ impl EditorDocument<'_> {
         let declared = |(name, ty): &(Spanned<String>, Spanned<DataType>)| {
             column(name.value.clone(), ty.value.to_string())
         };
+
         let params = step
             .params
             .iter()
@@ -79,6 +80,7 @@ impl EditorDocument<'_> {
             name: "input".to_owned(),
             columns: params.chain(step.needs.iter().map(declared)).collect(),
         }];
+
         for param in &step.params {
             if let ParamType::Table(contract) = &param.ty.value {
                 tables.extend(self.lookup.contract(contract).map(|entry| {
@@ -86,6 +88,7 @@ impl EditorDocument<'_> {
                 }));
             }
         }
+
         tables.push(VisibleTable {
             name: step.name.value.clone(),
             columns: step.gives.iter().map(declared).collect(),
@@ -161,6 +164,7 @@ impl<'t> SqlScope<'t> {
         const CLAUSES: [&str; 7] = [
             "select", "where", "group", "having", "qualify", "order", "limit",
         ];
+
         let mut found = Vec::new();
         // For each open bracket, whether a comma in it comes before a table.
         let mut in_from = vec![false];
@@ -171,11 +175,13 @@ impl<'t> SqlScope<'t> {
             } else if previous.is(")") && in_from.len() > 1 {
                 in_from.pop();
             }
+
             let Some(is_list) = in_from.last_mut() else {
                 continue;
             };
             *is_list = previous.is("from")
                 || *is_list && !CLAUSES.iter().any(|clause| previous.is(clause));
+
             let is_table = word.is_name()
                 && (previous.is("from") || previous.is("join") || previous.is(",") && *is_list);
             if let Some(table) = self.table(&word.text).filter(|_| is_table) {
@@ -191,6 +197,7 @@ impl<'t> SqlScope<'t> {
                 });
             }
         }
+
         found
     }
 

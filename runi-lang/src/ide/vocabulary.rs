@@ -260,5 +260,6 @@ pub(super) fn values(tag: &str, argument: &str) -> Vec<String> {
         | ("range", "exclusive") => &["true", "false"],
         _ => &[],
     };
+
     words.iter().map(ToString::to_string).collect()
 }

@@ -126,6 +126,7 @@ fn columns(
         if report_other_action(cx, part, range) {
             return None;
         }
+
         match (verb, part) {
             ("rename", [old, to, new]) if is_word(Some(to), "to") => {
                 let (Some(old), Some(new)) = (column(old), column(new)) else {
@@ -150,10 +151,12 @@ fn columns(
             }
         }
     }
+
     let mut seen = SeenNames::default();
     for column in &columns {
         cx.declare_in(&mut seen, &column.value, column.range, "the column");
     }
+
     Some(match verb {
         "rename" => StepAction::Rename(columns.into_iter().zip(new_names).collect()),
         "drop" => StepAction::DropColumns(columns),
@@ -181,6 +184,7 @@ fn assignments(
     let mut result: Vec<(Spanned<String>, SpannedSql)> = Vec::new();
     let mut seen = SeenNames::default();
     let mut is_broken = false;
+
     for part in split(tokens) {
         let range = token_range(part).unwrap_or(body.range);
         if verb(part).is_some() {
@@ -188,6 +192,7 @@ fn assignments(
             is_broken = true;
             continue;
         }
+
         let is_assignment = is_equals(part.get(1)) && !is_equals(part.get(2));
         let Some(column) = part.first().and_then(column).filter(|_| is_assignment) else {
             match part
@@ -201,6 +206,7 @@ fn assignments(
             // The parts after it probably belong to the same mistake.
             return None;
         };
+
         let Some(expression) = part.get(2..).and_then(|expression| body.part(expression)) else {
             unreadable(
                 cx,
@@ -210,6 +216,7 @@ fn assignments(
             is_broken = true;
             continue;
         };
+
         match seen.insert(&column.value, column.range) {
             Some(first) => cx.report(codes::assigned_twice(
                 cx.place(column.range),
@@ -219,6 +226,7 @@ fn assignments(
             None => result.push((column, expression)),
         }
     }
+
     (!is_broken).then_some(StepAction::Assign(result))
 }
 
@@ -233,6 +241,7 @@ pub(super) fn check_body(cx: &mut LowerContext<'_>, body: &mut StepBody) {
             cx.report(codes::query_not_alone(cx.place(block.range)));
         }
     }
+
     let Some(when) = body.when.first() else {
         return;
     };
@@ -252,9 +261,11 @@ pub(super) fn check_body(cx: &mut LowerContext<'_>, body: &mut StepBody) {
                 continue;
             }
         };
+
         cx.report(diagnostic);
         is_guarded = true;
     }
+
     if is_guarded {
         body.when.clear();
     }

@@ -119,6 +119,7 @@ impl LowerContext<'_> {
         if self.is_damaged(tag.range()) {
             return;
         }
+
         let mut unnamed = 0;
         for arg in &tag.args.items {
             let diagnostic = match &arg.name {
@@ -147,6 +148,7 @@ impl LowerContext<'_> {
                     )
                 }
             };
+
             self.report(diagnostic);
             self.misnamed = Some(tag.name_range);
         }

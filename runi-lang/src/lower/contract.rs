@@ -40,6 +40,7 @@ pub(super) fn contract(
 ) -> Contract {
     let mut contract = Contract::new(name);
     contract.doc = doc(item);
+
     let keyword = tokens(item)
         .find(|token| token.kind() == SyntaxKind::ContractKw)
         .map(|token| token.text_range().start());
@@ -51,11 +52,13 @@ pub(super) fn contract(
             contract_tag(cx, &tag, &mut contract, spans, &mut seen);
         }
     }
+
     for node in children(item, SyntaxKind::Field) {
         contract
             .fields
             .extend(field::field(cx, &node, &contract.name, spans));
     }
+
     contract
 }
 
@@ -79,6 +82,7 @@ fn contract_tag(
             return;
         }
     }
+
     let key = format!("{}/@{}", contract.name, tag.name);
     if REPEATABLE.contains(&tag.name.as_str()) {
         let count = seen.counts.entry(tag.name.clone()).or_default();
@@ -94,6 +98,7 @@ fn contract_tag(
     } else if !cx.declare_tag(spans, key, tag) {
         return;
     }
+
     match tag.name.as_str() {
         "version" => {
             if let Some(value) = cx.single(tag, "a version", "@version(1.0.0)") {
@@ -176,6 +181,7 @@ fn compatibility(cx: &mut LowerContext<'_>, tag: &TagNode) -> Compatibility {
     cx.check_args(tag, 1, &["history"]);
     let mut result = Compatibility::default();
     let (mode, history) = (tag.args.positional().next(), tag.args.named("history"));
+
     match mode {
         Some(mode) => {
             let mode = cx.one_of(
@@ -189,6 +195,7 @@ fn compatibility(cx: &mut LowerContext<'_>, tag: &TagNode) -> Compatibility {
         None if history.is_none() => cx.missing_argument(tag, "a mode", "@compatibility(full)"),
         None => {}
     }
+
     if let Some(value) = history {
         match value.value.as_str().parse() {
             Ok(history) => result.history = history,
@@ -202,6 +209,7 @@ fn compatibility(cx: &mut LowerContext<'_>, tag: &TagNode) -> Compatibility {
             }
         }
     }
+
     result
 }
 
@@ -259,16 +267,19 @@ fn rule(
     let range = body.text_range();
     let sql = one_line(&body);
     let title = tag.title();
+
     let key = format!("{}/rule/{}", contract.name, contract.rules.len());
     spans.0.insert(format!("{key}/sql"), range);
     spans
         .0
         .insert(key, title.as_ref().map_or(range, |title| title.range));
+
     if let Some(title) = &title
         && let Some(first) = titles.insert(&title.value, title.range)
     {
         cx.duplicate(title.range, &format!("the rule \"{}\"", title.value), first);
     }
+
     let title = title.map_or_else(|| sql.clone(), |title| title.value);
     contract.rules.push(Rule {
         title,

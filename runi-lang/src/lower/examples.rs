@@ -31,6 +31,7 @@ fn block(cx: &mut LowerContext<'_>, node: &SyntaxNode) -> Option<ExamplesBlock> 
     let title = title(node)?;
     let args = arguments_below(node);
     cx.check_repeated_args(&args);
+
     let (mut input, mut output): (Vec<ExampleTable>, Vec<ExampleTable>) = (Vec::new(), Vec::new());
     let mut is_output = false;
     let mut name: Option<Spanned<String>> = None;
@@ -59,6 +60,7 @@ fn block(cx: &mut LowerContext<'_>, node: &SyntaxNode) -> Option<ExamplesBlock> 
             _ => {}
         }
     }
+
     let missing = match (input.is_empty(), output.is_empty()) {
         (true, _) => Some((
             "the example has no input rows",
@@ -73,6 +75,7 @@ fn block(cx: &mut LowerContext<'_>, node: &SyntaxNode) -> Option<ExamplesBlock> 
     if let Some((what, help)) = missing.filter(|_| !cx.is_damaged(node.text_range())) {
         cx.report(codes::incomplete_example(cx.place(title.range), what, help));
     }
+
     Some(ExamplesBlock {
         title,
         args,
@@ -120,6 +123,7 @@ fn table(
 ) -> Option<ExampleTable> {
     let mut lines = children(node, SyntaxKind::TableRow);
     let first = lines.next()?;
+
     let mut header: Vec<Spanned<String>> = Vec::new();
     let mut seen = SeenNames::default();
     for cell in cells(&first) {
@@ -135,6 +139,7 @@ fn table(
         }
         header.push(column);
     }
+
     let mut rows = Vec::new();
     for line in lines {
         let row = TableRow {
@@ -152,6 +157,7 @@ fn table(
             ));
         }
     }
+
     Some(ExampleTable {
         name,
         header,
@@ -165,6 +171,7 @@ fn cells(row: &SyntaxNode) -> Vec<Spanned<Option<String>>> {
     let mut cells = Vec::new();
     let mut last_pipe: Option<TextRange> = None;
     let mut cell = None;
+
     for token in tokens(row) {
         if token.kind() == SyntaxKind::Pipe {
             if let Some(pipe) = last_pipe {
@@ -184,6 +191,7 @@ fn cells(row: &SyntaxNode) -> Vec<Spanned<Option<String>>> {
             cell = Some(Spanned::new(value, token.text_range()));
         }
     }
+
     cells.extend(cell);
     cells
 }

@@ -22,9 +22,11 @@ pub(super) fn field(
     if !cx.declare(spans, key.clone(), name.range, "the field") {
         return None;
     }
+
     let ty = cx.type_below(node, TypePosition::Contract);
     spans.0.insert(format!("{key}/type"), ty.range);
     let mut field = Field::new(name.value, ty.value);
+
     let mut descriptions = children(node, SyntaxKind::Description);
     if let Some(first) = descriptions.next() {
         field.description = unquote(&first.text().to_string());
@@ -32,6 +34,7 @@ pub(super) fn field(
             cx.duplicate(second.text_range(), "the description", first.text_range());
         }
     }
+
     for tag in tags(node) {
         match positions_of(&tag.name) {
             Some(positions) if positions.contains(&TagPosition::Field) => {
@@ -53,6 +56,7 @@ pub(super) fn field(
             }
         }
     }
+
     Some(field)
 }
 
@@ -193,12 +197,14 @@ fn mask(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Mask> {
             "generalise",
         ],
     )?;
+
     let known: &[&str] = match kind.value.as_str() {
         "partial" => &["keep"],
         "generalise" => &["to"],
         _ => &[],
     };
     cx.check_args(tag, 1, known);
+
     Some(match kind.value.as_str() {
         "null" => Mask::Null,
         "redact" => Mask::Redact,

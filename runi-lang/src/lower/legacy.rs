@@ -52,11 +52,13 @@ pub(super) fn sink(
     else {
         return connector(cx, tag).map(|args| (args, None));
     };
+
     let (args, mut new) = split_address(&unquoted(&address))?;
     for other in nodes.iter().filter(|arg| *arg != conditional) {
         new.push_str(", ");
         new.push_str(other.text().to_string().trim());
     }
+
     let sql = inside_quotes(&condition);
     let new = format!("({new}) when {}", sql.text.replace("==", "="));
     cx.legacy(
@@ -64,6 +66,7 @@ pub(super) fn sink(
         list.text_range(),
         &new,
     );
+
     let index = tag
         .args
         .items
@@ -112,6 +115,7 @@ pub(super) fn herd_of_module(
         .filter(|arg| name(arg).is_none_or(|name| name.value != "herd"))
         .map(|arg| arg.text().to_string().trim().to_owned())
         .collect();
+
     let mut new = if others.is_empty() {
         String::new()
     } else {
@@ -121,6 +125,7 @@ pub(super) fn herd_of_module(
         let separator = if new.is_empty() { "" } else { "\n" };
         new = format!("{new}{separator}@herd({})", quote_unless_word(&herd.value));
     }
+
     cx.legacy(
         "`herd=` inside `@module`",
         tag.name_range.cover(list.text_range()),
@@ -150,11 +155,13 @@ fn split_address(address: &Spanned<String>) -> Option<(Vec<TagArg>, String)> {
         "http" | "https" => "url",
         _ => "path",
     };
+
     let value = if key == "url" {
         address.value.as_str()
     } else {
         rest
     };
+
     let named = |name: &str, value: ArgValue| TagArg {
         name: Some(Spanned::new(name.to_owned(), address.range)),
         value: Spanned::new(value, address.range),

@@ -103,6 +103,7 @@ pub fn parse_type(text: &str) -> Option<DataType> {
 pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>) {
     let mut cx = LowerContext::new(path, parse);
     let mut file = FeatureFile::default();
+
     for item in parse.syntax().children() {
         match item.kind() {
             SyntaxKind::Feature => {
@@ -171,6 +172,7 @@ pub fn feature(path: &str, parse: &ParsedTree) -> (FeatureFile, Vec<Diagnostic>)
             _ => {}
         }
     }
+
     (file, cx.finish())
 }
 

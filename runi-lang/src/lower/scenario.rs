@@ -30,6 +30,7 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
         .text_range()
         .start();
     let is_above = |node: &SyntaxNode| node.text_range().start() < keyword;
+
     let mut above = TagsAbove::default();
     for tag in children(item, SyntaxKind::Tag)
         .take_while(is_above)
@@ -37,6 +38,7 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
     {
         read::tag_above(cx, &tag, &mut above, true);
     }
+
     let mut scenario = ScenarioDef {
         name,
         range: item.text_range(),
@@ -48,6 +50,7 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
         examples: examples::examples(cx, item),
         ..ScenarioDef::default()
     };
+
     let mut previous = PreviousItem::Other;
     for node in item.children() {
         match node.kind() {
@@ -78,6 +81,7 @@ pub(super) fn scenario(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option<S
             _ => {}
         }
     }
+
     scenario.damaged |= cx.is_damaged(item.text_range());
     for step in &mut scenario.steps {
         action::check_body(cx, &mut step.body);
@@ -102,6 +106,7 @@ fn tag_below(
         }
         return;
     };
+
     let is_below_step = matches!(previous, PreviousItem::Step | PreviousItem::Broken);
     if belongs_to_a_step(&tag.name, &tag.node, is_below_step) {
         match (previous, scenario.steps.last_mut()) {
@@ -119,6 +124,7 @@ fn tag_below(
         }
         return;
     }
+
     *previous = PreviousItem::Other;
     match tag.name.as_str() {
         "source" => {
@@ -202,6 +208,7 @@ fn narration(cx: &mut LowerContext<'_>, scenario: &mut ScenarioDef, node: &Synta
     let Some((first, rest)) = parts.split_first() else {
         return;
     };
+
     let word = match first.text() {
         "When" => NarrationWord::When,
         "Then" => NarrationWord::Then,
@@ -216,11 +223,13 @@ fn narration(cx: &mut LowerContext<'_>, scenario: &mut ScenarioDef, node: &Synta
             .map_or(NarrationWord::Given, |line| line.kind),
         _ => word,
     };
+
     let mut check = None;
     if kind == NarrationWord::Then {
         report_lone_backticks(cx, rest);
         check = split_check(rest);
     }
+
     let (text, spans) = match &check {
         Some((before, check)) => (check.title.clone(), *before),
         None => (concat(rest).trim().to_owned(), rest),
@@ -233,6 +242,7 @@ fn narration(cx: &mut LowerContext<'_>, scenario: &mut ScenarioDef, node: &Synta
         .filter(|sql| !sql.text.is_empty())
         .map(|sql| Spanned::new(sql.text, sql.range))
         .collect();
+
     scenario.narration.push(Narration {
         word,
         kind,

@@ -45,6 +45,7 @@ pub(super) fn tag_above(
                 cx.duplicate(tag.name_range, "`@module`", first);
                 return;
             }
+
             above.module_range = Some(tag.name_range);
             let herd = legacy::herd_of_module(cx, tag, is_scenario);
             let known: &[&str] = if herd.is_some() {
@@ -53,6 +54,7 @@ pub(super) fn tag_above(
                 &["layer", "domain"]
             };
             cx.check_args(tag, 0, known);
+
             above.module.layer = tag
                 .args
                 .named("layer")
@@ -125,6 +127,7 @@ pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, after: usize) -> Si
     let (args, condition) = legacy::sink(cx, tag).unwrap_or_else(|| (tag.args.clone(), None));
     cx.check_repeated_args(&args);
     check_unnamed_args(cx, tag, &args);
+
     if let Some(alias) = child(&tag.node, SyntaxKind::Alias) {
         cx.unexpected(
             alias.text_range(),
@@ -132,11 +135,13 @@ pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, after: usize) -> Si
             "remove it; only sources and steps have names",
         );
     }
+
     // `invalid` is the only value. A misspelled one is reported and then treated like it, so that no leaks are reported for this sink.
     let is_quarantine = args.named("on").is_some();
     if let Some(on) = args.named("on") {
         cx.choice(on, "value for `on`", &["invalid"]);
     }
+
     let mut routes = children(&tag.node, SyntaxKind::Route);
     let mut route = condition.map_or(SinkRoute::All, SinkRoute::When);
     if let Some(node) = routes.next() {
@@ -160,9 +165,11 @@ pub(super) fn sink(cx: &mut LowerContext<'_>, tag: &TagNode, after: usize) -> Si
             "keep one `when`, or `otherwise`",
         );
     }
+
     if is_quarantine {
         route = SinkRoute::Invalid;
     }
+
     SinkTag {
         args,
         route,
@@ -207,12 +214,14 @@ pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepU
             "did you mean the tag `@when`?",
         );
     }
+
     let legacy = legacy::step_name(cx, tag);
     let mut args = tag.args.clone();
     cx.check_repeated_args(&args);
     if legacy.is_some() {
         args.items.remove(0);
     }
+
     for value in args.positional() {
         cx.report(codes::unknown_argument(
             cx.place(value.range),
@@ -222,6 +231,7 @@ pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepU
             &["name", "domain", "from"],
         ));
     }
+
     let Some(full) = legacy.or_else(|| args.named("name").map(text)) else {
         let misspelled = args
             .items
@@ -240,6 +250,7 @@ pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepU
         }
         return None;
     };
+
     let (name, version) = split_version(cx, &full);
     let (domain, from) = (args.named("domain").map(text), args.named("from").map(text));
     args.items.retain(|arg| {
@@ -247,6 +258,7 @@ pub(super) fn step_use(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<StepU
             .as_ref()
             .is_some_and(|name| !matches!(name.value.as_str(), "name" | "domain" | "from"))
     });
+
     Some(StepUse {
         name,
         version,
@@ -335,6 +347,7 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
             "lateness",
         ],
     );
+
     let duration = |cx: &mut LowerContext<'_>, name: &str| -> Option<Duration> {
         tag.args
             .named(name)
@@ -346,6 +359,7 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
         duration(cx, "every"),
         duration(cx, "session"),
     );
+
     let length = tag.args.positional().next();
     let tumbling = length
         .and_then(|value| cx.parsed::<Duration>(value, "duration"))
@@ -356,6 +370,7 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
         tag.args.named("session").is_some(),
     ];
     let example = "@window(5m)`, `@window(sliding=10m, every=2m)` or `@window(session=15m)";
+
     if kinds.iter().filter(|kind| **kind).count() != 1 {
         cx.missing_argument(
             tag,
@@ -372,6 +387,7 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
         );
         return None;
     }
+
     let by = tag.args.named("by").map(columns).unwrap_or_default();
     if let Some(first) = by.first().filter(|_| tag.args.named("session").is_none()) {
         cx.unexpected(
@@ -380,6 +396,7 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
             "remove `by=`, and add the columns to the `group by`",
         );
     }
+
     let late = tag.args.named("late").and_then(|value| {
         cx.choice(
             value,
@@ -399,6 +416,7 @@ pub(super) fn window(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<WindowT
             "write `late=update`, or use a longer `watermark=` instead",
         );
     }
+
     Some(WindowTag {
         length: tumbling.or(sliding),
         every,
@@ -453,6 +471,7 @@ pub(super) fn resources(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
         );
         return None;
     }
+
     let mut amount = |name: &str, what: &str, wanted: &str, parse: fn(&str) -> Option<u64>| {
         let value = tag.args.named(name)?;
         let parsed = parse(value.value.as_str()).filter(|amount| *amount > 0);
@@ -461,6 +480,7 @@ pub(super) fn resources(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
         }
         parsed
     };
+
     let cpu_milli = amount(
         "cpu",
         "number of cores",
@@ -473,6 +493,7 @@ pub(super) fn resources(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
         "write a number with a unit, such as `4GiB`",
         parse_bytes,
     );
+
     let wanted = format!(
         "write a whole number from 1 to {}",
         Resources::MAX_EXECUTORS
@@ -484,6 +505,7 @@ pub(super) fn resources(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
     };
     let executors = amount("executors", "number of executors", &wanted, parse_executors)
         .map(|count| count as usize);
+
     let priority = tag.args.named("priority").map(|value| {
         let known = Priority::ALL
             .iter()
@@ -493,6 +515,7 @@ pub(super) fn resources(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
         }
         known.map_or_else(Priority::default, |(_, priority)| *priority)
     });
+
     Some(Spanned::new(
         Resources {
             cpu_milli,
@@ -535,10 +558,12 @@ pub(super) fn synthetic(cx: &mut LowerContext<'_>, tag: &TagNode) -> SyntheticTa
         }
         rows
     });
+
     let seed = tag
         .args
         .named("seed")
         .and_then(|value| cx.number::<u64>(value, "seed"));
+
     SyntheticTag {
         rows: rows.unwrap_or(SyntheticNode::DEFAULT_ROWS),
         seed: seed.map_or(0, |seed| seed.value),

@@ -36,6 +36,7 @@ pub(super) fn schedule(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spann
             None
         }
     };
+
     let mut duration = |name: &str, default: Duration| {
         tag.args
             .named(name)
@@ -50,6 +51,7 @@ pub(super) fn schedule(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Spann
         .args
         .named("overlap")
         .and_then(|value| cx.one_of(value, "value for `overlap`", &Overlap::ALL, Overlap::as_str));
+
     Some(Spanned::new(
         Schedule {
             trigger: trigger?,
@@ -81,6 +83,7 @@ fn cron(
         }
         known
     });
+
     let place = cx.place(pattern.range);
     // More spaces are not a change.
     let normal = pattern
@@ -88,6 +91,7 @@ fn cron(
         .split_whitespace()
         .collect::<Vec<_>>()
         .join(" ");
+
     match Times::new(&normal, zone.unwrap_or(Tz::UTC)) {
         Err(reason) => cx.report(codes::bad_cron(place, &reason)),
         Ok(times) if times.after(ANY_DAY).is_none() => cx.report(codes::never_due(place, &normal)),

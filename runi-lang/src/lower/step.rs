@@ -48,6 +48,7 @@ pub(super) fn body_tag(
         }
         _ => return false,
     }
+
     true
 }
 
@@ -58,6 +59,7 @@ pub(super) fn definition(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option
         .find(|token| token.kind() == SyntaxKind::StepKw)?
         .text_range()
         .start();
+
     let mut above = TagsAbove::default();
     let mut body = StepBody::default();
     let mut on_fail = None;
@@ -75,6 +77,7 @@ pub(super) fn definition(cx: &mut LowerContext<'_>, item: &SyntaxNode) -> Option
             }
         }
     }
+
     action::check_body(cx, &mut body);
     Some(StepDef {
         name,
@@ -193,6 +196,7 @@ pub(super) fn min_group(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
         "`of=`, the column that tells the members apart",
         EXAMPLE,
     )?;
+
     let size: Spanned<u64> = cx.number(&size, "number of members")?;
     if size.value < 2 {
         cx.invalid(
@@ -202,6 +206,7 @@ pub(super) fn min_group(cx: &mut LowerContext<'_>, tag: &TagNode) -> Option<Span
         );
         return None;
     }
+
     Some(Spanned::new(
         MinGroup {
             size: size.value,

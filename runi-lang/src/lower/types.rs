@@ -80,6 +80,7 @@ impl LowerContext<'_> {
                 TextRange::empty(node.text_range().end()),
             );
         };
+
         let range = ty.text_range();
         let inner = child(&ty, SyntaxKind::Type);
         let param = match (type_name(&ty).as_str(), inner) {
@@ -99,13 +100,14 @@ impl LowerContext<'_> {
             )),
             _ => ParamType::Value(self.data_type(&ty, TypePosition::Signature)),
         };
+
         Spanned::new(param, range)
     }
 
     /// Reports an invalid type, unless the parser did, and returns [`DataType::Unknown`].
     fn bad_type(&mut self, range: TextRange, message: impl Into<String>, help: &str) -> DataType {
         if !self.is_damaged(range) {
-            self.report(codes::invalid_type(self.position(range), message, help));
+            self.report(codes::invalid_type(self.place(range), message, help));
         }
         DataType::Unknown
     }
@@ -114,10 +116,12 @@ impl LowerContext<'_> {
         if child(node, SyntaxKind::Error).is_some() {
             return DataType::Unknown;
         }
+
         let name = type_name(node);
         let range = node.text_range();
         let args = child(node, SyntaxKind::ArgList).map(|list| arguments(&list));
         let inner: Vec<SyntaxNode> = children(node, SyntaxKind::Type).collect();
+
         let has_extra_types = !inner.is_empty() && !NESTED.contains(&name.as_str());
         let has_extra_values = args.is_some() && !WITH_VALUES.contains(&name.as_str());
         if NAMES.contains(&name.as_str()) && (has_extra_types || has_extra_values) {
@@ -127,6 +131,7 @@ impl LowerContext<'_> {
                 "remove the text after the name of the type",
             );
         }
+
         match name.as_str() {
             "boolean" => DataType::Boolean,
             "int8" => DataType::Int8,
@@ -183,6 +188,7 @@ impl LowerContext<'_> {
         let near = synonym
             .or_else(|| find(SIMILAR))
             .or_else(|| nearest_word(name, NAMES.iter().copied()));
+
         let name_range = tokens(node)
             .next()
             .map_or(node.text_range(), |token| token.text_range());
@@ -195,7 +201,8 @@ impl LowerContext<'_> {
             ),
             _ => (name_range, near.to_owned(), synonym.is_some()),
         });
-        self.report(codes::unknown_type(self.position(name_range), name, fix));
+
+        self.report(codes::unknown_type(self.place(name_range), name, fix));
         DataType::Unknown
     }
 
@@ -217,12 +224,14 @@ impl LowerContext<'_> {
                 }
             };
         };
+
         let numbers: Vec<Option<u8>> = args
             .items
             .iter()
             .map(|arg| arg.value.value.as_str().parse().ok())
             .collect();
         let named = args.items.iter().any(|arg| arg.name.is_some());
+
         match numbers.as_slice() {
             [Some(precision @ 1..=38), Some(scale)] if scale <= precision && !named => {
                 DataType::Decimal {
@@ -254,6 +263,7 @@ impl LowerContext<'_> {
                 "ns" => Some(TimeUnit::Nanosecond),
                 _ => None,
             };
+
             // The zone comes before the unit.
             let is_misplaced = unit.is_some() || found.is_none() && zone.is_some();
             if arg.name.is_some() || is_misplaced {
@@ -270,6 +280,7 @@ impl LowerContext<'_> {
                 None => zone = Some(text.to_owned()),
             }
         }
+
         if let Some(zone) = zone.as_deref().filter(|zone| !is_zone(zone)) {
             let near = nearest(
                 zone,
@@ -284,6 +295,7 @@ impl LowerContext<'_> {
             );
             return self.bad_type(range, format!("unknown time zone `{zone}`"), &help);
         }
+
         DataType::Timestamp {
             unit: unit.unwrap_or(TimeUnit::Microsecond),
             zone,
@@ -301,6 +313,7 @@ impl LowerContext<'_> {
                 "write `enum(a, b)`",
             );
         }
+
         let mut values = Vec::new();
         let mut seen = SeenNames::default();
         for arg in &args.items {
@@ -319,6 +332,7 @@ impl LowerContext<'_> {
                 values.push(text.to_owned());
             }
         }
+
         DataType::Enum(values)
     }
 
@@ -329,6 +343,7 @@ impl LowerContext<'_> {
         position: TypePosition,
     ) -> DataType {
         const WANTED: &str = "write `struct<name: type, …>`";
+
         let mut parts: Vec<(String, DataType)> = Vec::new();
         let mut seen = SeenNames::default();
         let mut name = None;
@@ -350,6 +365,7 @@ impl LowerContext<'_> {
                 _ => {}
             }
         }
+
         if parts.is_empty() {
             return self.bad_type(range, "a struct needs at least one field", WANTED);
         }

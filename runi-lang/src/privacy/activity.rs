@@ -70,6 +70,7 @@ pub(super) fn activities(
         });
         Activity::new(workspace, herd, &slugs, fields)
     };
+
     herds.into_iter().map(activity).collect()
 }
 
@@ -84,6 +85,7 @@ impl Activity {
         let common = &workspace.manifest().processing;
         let processing =
             herd.map_or_else(|| common.clone(), |(herd, _)| herd.processing.or(common));
+
         let is_own = |field: &&FieldReport| {
             field
                 .scenarios
@@ -96,6 +98,7 @@ impl Activity {
                 .flat_map(|field| &field.outputs)
                 .filter(|output| slugs.contains(output.scenario.as_str()))
         };
+
         Self {
             name: herd.map_or_else(
                 || workspace.manifest().name.clone(),
@@ -154,12 +157,14 @@ fn retention(workspace: &Workspace, slugs: &BTreeSet<&str>) -> Vec<Retention> {
         .map(|(_, facts)| facts)
         .filter(|facts| slugs.contains(facts.slug.as_str()))
         .collect();
+
     let is_sensitive = |contract: &Contract| {
         contract
             .fields
             .iter()
             .any(|field| !labels_of(contract, field).is_empty())
     };
+
     let contracts = workspace.contracts();
     let used = contracts
         .iter()
@@ -170,6 +175,7 @@ fn retention(workspace: &Workspace, slugs: &BTreeSet<&str>) -> Vec<Retention> {
                     .iter()
                     .any(|facts| facts.contracts.contains(&contract.name))
         });
+
     used.map(|contract| Retention {
         contract: contract.name.clone(),
         days: contract.retention.map(|limit| limit.ms / 86_400_000),

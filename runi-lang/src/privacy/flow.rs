@@ -100,6 +100,7 @@ pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<Field
             }
         }
     }
+
     let mut fields: Vec<FieldReport> = origins
         .into_values()
         .map(|(mut report, steps)| {
@@ -107,6 +108,7 @@ pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<Field
             report
         })
         .collect();
+
     let known: BTreeSet<(String, String)> = fields
         .iter()
         .flat_map(|field| &field.outputs)
@@ -117,6 +119,7 @@ pub(super) fn fields(workspace: &Workspace, pipelines: &[Pipeline]) -> Vec<Field
             .iter()
             .flat_map(|pipeline| labeled_outputs(pipeline, &known)),
     );
+
     fields
 }
 
@@ -142,6 +145,7 @@ fn labeled_outputs(pipeline: &Pipeline, known: &BTreeSet<(String, String)>) -> V
             else {
                 continue;
             };
+
             let exposure = column.mask.clone().map_or_else(
                 || readable(sink, &column.name),
                 |mask| Exposure::Masked { mask },
@@ -153,6 +157,7 @@ fn labeled_outputs(pipeline: &Pipeline, known: &BTreeSet<(String, String)>) -> V
             found.push(report);
         }
     }
+
     found
 }
 
@@ -224,6 +229,7 @@ fn follow(
         )) {
             continue;
         }
+
         report.scenarios.insert(pipeline.slug.clone());
         let has_quarantine = pipeline
             .sinks
@@ -243,6 +249,7 @@ fn follow(
                 via: step.via.clone(),
             });
         }
+
         for sink in &pipeline.sinks {
             if sink.route == Route::Invalid {
                 let exposure = Exposure::Quarantine {
@@ -258,6 +265,7 @@ fn follow(
                 ));
                 continue;
             }
+
             let lineage = pipeline
                 .lineage
                 .iter()
@@ -280,6 +288,7 @@ fn follow(
                     exposure.clone(),
                     step.via.clone(),
                 ));
+
                 for (at, reader) in pipelines.iter().enumerate() {
                     let views = sources(reader).filter(|(_, path, _)| {
                         reads(path, &sink.location.path)
@@ -332,6 +341,7 @@ fn exposure(
     if influence == Influence::Count {
         return Exposure::Presence;
     }
+
     let facts = workspace
         .scenarios()
         .map(|(_, facts)| facts)
@@ -342,6 +352,7 @@ fn exposure(
         .flat_map(|facts| &facts.releases)
         .map(|facts| &facts.release)
         .find(is_released);
+
     match release.filter(|_| influence != Influence::Identity) {
         Some(release) => Exposure::Released(release.clone()),
         None => readable(sink, &column.column),

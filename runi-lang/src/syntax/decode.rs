@@ -26,6 +26,7 @@ pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<SyntaxProblem>) {
             "it contains zero bytes",
         ));
     }
+
     match std::str::from_utf8(bytes) {
         Ok(text) => (Cow::Borrowed(text), None),
         Err(error) => {

@@ -62,6 +62,7 @@ pub fn lowers(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
         text.get(usize::from(range.start())..usize::from(range.end()))
             .is_some()
     };
+
     for diagnostic in read_model("file", kind, text).diagnostics {
         let edits = diagnostic
             .fixes
@@ -81,6 +82,7 @@ pub fn lowers(text: &str, kind: FileKind) -> Result<(), SyntaxInvariantError> {
             });
         }
     }
+
     Ok(())
 }
 

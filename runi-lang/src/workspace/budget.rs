@@ -18,6 +18,7 @@ impl CostBudget {
         let Some(table) = reader.section(root, "budget", &["warn", "stop"]) else {
             return Self::default();
         };
+
         let mut amount = |key: &str| {
             let value = table.get(key)?;
             let number = match value.get_ref() {
@@ -37,6 +38,7 @@ impl CostBudget {
                 "an amount of money for a month that is at least 0.01, such as `500`",
             )
         };
+
         Self {
             warn: amount("warn"),
             stop: amount("stop"),

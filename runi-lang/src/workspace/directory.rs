@@ -121,17 +121,20 @@ impl WorkspaceDirectory {
                 files.push(DirectoryFile { name, kind, entry })
             }
         }
+
         let existing: Vec<&str> = files
             .iter()
             .map(|file| file.name.as_str())
             .filter(|name| ignored::FILES.contains(name))
             .collect();
         let rules = self.rules(&existing);
+
         let child = |(name, disk): (String, PathBuf)| {
             let child = self.child(&name, disk, &rules);
             (!rules.is_ignored(&child.path, true)).then_some((name, child))
         };
         let directories = directories.into_iter().filter_map(child).collect();
+
         Ok(DirectoryListing {
             path: self.path.clone(),
             rules,

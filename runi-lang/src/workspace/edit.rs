@@ -48,6 +48,7 @@ impl Workspace {
                 (None, None, *blake3::hash(text.as_bytes()).as_bytes());
             changed.push((Arc::from(path), Arc::clone(text)));
         }
+
         self.db.engine_or(|| Arc::clone(engine));
         let mut paths = self.take_texts(changed);
         self.add_outdated(texts, &mut paths);
@@ -55,6 +56,7 @@ impl Workspace {
             self.mark_exports_changed();
             self.add_outdated(texts, &mut paths);
         }
+
         self.check_files(&paths)?;
         Ok(paths)
     }

@@ -97,6 +97,7 @@ impl Scope {
         let packages =
             packages.flat_map(|path| [(path.clone(), Role::Contract), (path, Role::Feature)]);
         let roots = own.chain(packages).collect();
+
         let mut exclude = GlobSetBuilder::new();
         for glob in manifest
             .exclude
@@ -105,6 +106,7 @@ impl Scope {
         {
             exclude.add(glob);
         }
+
         Self {
             roots,
             exclude: exclude.build().unwrap_or_else(|_| GlobSet::empty()),

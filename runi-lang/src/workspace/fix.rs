@@ -59,6 +59,7 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> AppliedFixe
             // Two diagnostics may suggest the same edit; it is applied once.
             continue;
         }
+
         let clashes = |edit: &Edit| {
             taken
                 .get(edit.path.as_str())
@@ -68,11 +69,13 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> AppliedFixe
             changes.skipped += 1;
             continue;
         }
+
         for edit in &fix.edits {
             taken.entry(&edit.path).or_default().push(edit);
         }
         changes.applied.push(fix.title.clone());
     }
+
     for (path, mut edits) in taken {
         let Some(before) = text(path) else { continue };
         edits.sort_by_key(|edit| (edit.range.start(), edit.range.end()));
@@ -82,6 +85,7 @@ fn apply(fixes: &[&Fix], text: impl Fn(&str) -> Option<Arc<str>>) -> AppliedFixe
             changes.files.insert(path.to_owned(), after);
         }
     }
+
     changes
 }
 
@@ -148,6 +152,7 @@ impl Workspace {
                     .or_else(|| self.text(path))
             })
         };
+
         let mut trial = FixSearch::default();
         trial.add_valid(&fixes, &mut |fixes| {
             let files = changes(fixes).files;
@@ -162,6 +167,7 @@ impl Workspace {
                 Self::with_tree(Arc::new(tree), Some(&self.environment_name))?.check(&engine)?;
             Ok(has_no_new_errors(&report.diagnostics, &after.diagnostics))
         })?;
+
         let rejected = trial.rejected.iter().map(|fix| fix.title.clone()).collect();
         Ok(AppliedFixes {
             rejected,

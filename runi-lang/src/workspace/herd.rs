@@ -141,12 +141,14 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
             "permissions",
         ],
     );
+
     let name = reader.string(&root, "name");
     if name.is_none() && !root.contains_key("name") && reader.problems.is_empty() {
         reader
             .problems
             .push(problems::missing_key(Place::file(path), "name", "a herd"));
     }
+
     let mut herd = Herd {
         doc: reader
             .string(&root, "doc")
@@ -158,6 +160,7 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
     herd.budget = CostBudget::read(&mut reader, &root);
     read_roles(&mut reader, &root, &mut herd.roles);
     herd.approvals = read_approvals(&mut reader, &root);
+
     if let Some(table) = reader.section(
         &root,
         "isolation",
@@ -175,6 +178,7 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
             herd.isolation.nodes = reader.scalars(nodes);
         }
     }
+
     for secret in reader.strings(&root, "secrets").unwrap_or_default() {
         if is_secret_reference(secret.get_ref()) {
             herd.secrets.push(secret.into_inner());
@@ -184,6 +188,7 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
                 .push(problems::literal_secret(reader.place(&secret), "secrets"));
         }
     }
+
     read_masking(&mut reader, &root, &mut herd.masking);
     herd.denies_inference = read_inference(&mut reader, &root);
     herd.processing = ProcessingDetails::read(&mut reader, &root);
@@ -191,6 +196,7 @@ pub fn read(path: &str, text: &str) -> ParsedHerd {
         herd.permissions.raw_quarantine =
             reader.boolean(table, "raw_quarantine").unwrap_or_default();
     }
+
     let name_range = name.as_ref().map(span_of);
     let herd = name.map(|name| Herd {
         name: name.into_inner(),
@@ -224,6 +230,7 @@ fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Network {
                         && port.parse::<u16>().is_ok_and(|port| port > 0)
                 })
             };
+
             let hosts = reader.strings(table, "network").unwrap_or_default();
             for host in hosts.iter().filter(|host| !is_host(host.get_ref())) {
                 reader.wrong(
@@ -232,6 +239,7 @@ fn read_network(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Network {
                     "`true`, `false` or host names or IPv4 addresses with ports, such as `[\"db.example.com:5432\"]`",
                 );
             }
+
             let mut known = BTreeSet::new();
             Network::Hosts(
                 hosts
@@ -248,6 +256,7 @@ fn read_quotas(reader: &mut TomlReader<'_>, root: &DeTable<'_>, quotas: &mut Quo
     let Some(table) = reader.section(root, "quotas", &["cpu", "memory", "io", "slices"]) else {
         return;
     };
+
     let mut amount = |key: &str, wanted: &str, parse: fn(&str) -> Option<u64>| {
         let value = table.get(key)?;
         let text = match value.get_ref() {
@@ -258,6 +267,7 @@ fn read_quotas(reader: &mut TomlReader<'_>, root: &DeTable<'_>, quotas: &mut Quo
         };
         reader.or_wrong(parse(&text), value, key, wanted)
     };
+
     quotas.cpu_milli = amount("cpu", "cores, such as `2`, `0.5` or `\"500m\"`", parse_cpu);
     quotas.memory_bytes = amount(
         "memory",
@@ -280,6 +290,7 @@ fn read_roles(
     let Some(table) = reader.table(root, "roles") else {
         return;
     };
+
     for (name, value) in table.iter() {
         let strings = |values: Option<Vec<toml::Spanned<String>>>| {
             values
@@ -305,6 +316,7 @@ fn read_roles(
                 }
             }
         };
+
         roles.insert(name.get_ref().to_string(), role);
     }
 }
@@ -420,6 +432,7 @@ policy = { email = "hash" }
 raw_quarantine = true
 "#,
         );
+
         assert_eq!(reading.diagnostics, vec![]);
         let herd = reading.herd.unwrap();
         assert_eq!(
@@ -447,6 +460,7 @@ raw_quarantine = true
                 reading.diagnostics.len(),
             )
         };
+
         assert_eq!(
             [read("false"), read("true")],
             [(Network::Nothing, 0), (Network::Everything, 0)]
@@ -455,6 +469,7 @@ raw_quarantine = true
             read("[\"db.example.com:5432\"]"),
             (Network::Hosts(vec!["db.example.com:5432".to_owned()]), 0)
         );
+
         for wrong in [
             "[\"db.example.com\"]",
             "[\"0.0.0.0:80\"]",

@@ -47,6 +47,7 @@ pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
         item: binding.contract.name.clone(),
         digest: short(binding.hash.as_bytes()),
     });
+
     let steps = summary.steps.iter().map(|step| ExportedName {
         space: ExportNamespace::Step,
         name: step.key.name.as_str().into(),
@@ -58,6 +59,7 @@ pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
         item: format!("Step/{}", step.key.display()),
         digest: short(&serde_json::to_vec(step).unwrap_or_default()),
     });
+
     let scenarios = summary.scenarios.iter().map(|scenario| ExportedName {
         space: ExportNamespace::Scenario,
         name: scenario.slug.as_str().into(),
@@ -65,6 +67,7 @@ pub fn exports(summary: &FileSummary) -> Vec<ExportedName> {
         item: format!("Scenario/{}", scenario.name),
         digest: short(scenario.name.as_bytes()),
     });
+
     contracts.chain(steps).chain(scenarios).collect()
 }
 
@@ -187,6 +190,7 @@ impl WorkspaceIndex {
                 let Some(count) = counts.get_mut(item.space as usize) else {
                     continue;
                 };
+
                 let item_ref = ItemRef {
                     file: narrow(file),
                     export: narrow(export),
@@ -201,6 +205,7 @@ impl WorkspaceIndex {
                     .push(item_ref);
             }
         }
+
         Self { files, by_name }
     }
 
@@ -294,6 +299,7 @@ impl WorkspaceIndex {
             .flat_map(|(space, names)| names.iter().map(move |(name, items)| (space, name, items)));
         let mut shared: Vec<_> = all.filter(|(_, _, items)| items.len() > 1).collect();
         shared.sort_unstable_by_key(|(space, name, _)| (*space, *name));
+
         let mut clashes = Vec::new();
         for (space, _, items) in shared {
             let items: Vec<_> = items.iter().filter_map(|item| self.export(*item)).collect();
@@ -311,6 +317,7 @@ impl WorkspaceIndex {
                 }
             }
         }
+
         clashes
     }
 
@@ -324,6 +331,7 @@ impl WorkspaceIndex {
             LookupDependency::ContractNames => (ExportNamespace::Contract, None),
             LookupDependency::StepNames => (ExportNamespace::Step, None),
         };
+
         match name {
             Some(name) => {
                 for item in self.find(space, name) {
@@ -349,6 +357,7 @@ impl WorkspaceIndex {
                 }
             }
         }
+
         super::cache::digest(&hasher)
     }
 }

@@ -59,6 +59,7 @@ impl DiskLinks {
             .as_ref()
             .and_then(|root| Some((root.clone(), path.strip_prefix(root).ok()?)));
         let (mut real, path) = below_root.unwrap_or((PathBuf::new(), path));
+
         let mut open: VecDeque<OsString> = parts(path);
         let mut links = 0;
         while let Some(part) = open.pop_front() {
@@ -66,6 +67,7 @@ impl DiskLinks {
                 real.pop();
                 continue;
             }
+
             real.push(&part);
             let is_inside = self
                 .root
@@ -85,6 +87,7 @@ impl DiskLinks {
                 }
             }
         }
+
         real
     }
 
@@ -185,6 +188,7 @@ mod tests {
         symlink(root.join("out"), root.join("absolute")).unwrap();
         symlink("circle", root.join("circle")).unwrap();
         symlink("nowhere", root.join("dangling")).unwrap();
+
         let links = DiskLinks::new(&WorkingCopy::new(root), []);
         for (path, real) in [
             ("out/a.csv", "out/a.csv"),
@@ -198,6 +202,7 @@ mod tests {
         ] {
             assert_eq!(links.resolve(path), real, "{path}");
         }
+
         assert_eq!(
             links.resolve(root.join("out/a.csv").to_str().unwrap()),
             "out/a.csv"

@@ -96,6 +96,7 @@ impl Lock {
         let Some(text) = text else {
             return Ok(Self::default());
         };
+
         match toml::from_str::<Self>(text) {
             Ok(lock)
                 if lock
@@ -143,6 +144,7 @@ pub(super) fn verify(
 ) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     let place = || Place::file(FILE);
+
     for (name, source) in &manifest.packages {
         match lock.packages.iter().find(|package| package.name == *name) {
             None if content(name).is_none() => {
@@ -185,6 +187,7 @@ pub(super) fn verify(
             Some(_) => {}
         }
     }
+
     for locked in lock
         .packages
         .iter()
@@ -201,6 +204,7 @@ pub(super) fn verify(
             &help,
         ));
     }
+
     diagnostics
 }
 
@@ -237,13 +241,16 @@ mod tests {
             .map(|problem| problem.code)
             .collect()
         };
+
         assert!(codes(&Lock::default(), &manifest).is_empty());
         manifest.packages.insert("a".to_owned(), source("v2"));
         // Files without a lock could have been changed by anybody.
         assert_eq!(codes(&Lock::default(), &manifest), ["E0616"]);
+
         let mut unfetched = Manifest::default();
         unfetched.packages.insert("c".to_owned(), source("v2"));
         assert_eq!(codes(&Lock::default(), &unfetched), ["W0619"]);
+
         for (locked, expected) in [
             (package("a", &source("v2"), "blake3:1"), &[][..]),
             (package("a", &source("v1"), "blake3:1"), &["E0616"]),

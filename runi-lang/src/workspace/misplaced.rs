@@ -29,6 +29,7 @@ pub(super) fn below(root: &Path, scope: &Scope) -> Vec<String> {
         .map(|root| (String::new(), root, 1))
         .collect();
     let (mut found, mut entries) = (Vec::new(), 0);
+
     while let Some((path, directory, depth)) = open.pop() {
         let Ok(mut listing) = directory.read() else {
             continue;
@@ -36,16 +37,19 @@ pub(super) fn below(root: &Path, scope: &Scope) -> Vec<String> {
         if depth > 1 && listing.files.iter().any(|file| file.name == manifest::FILE) {
             continue;
         }
+
         entries += listing.files.len() + listing.directories.len();
         if entries > MAX_ENTRIES {
             break;
         }
+
         for file in listing.files.iter().filter(|file| file.kind.is_file()) {
             let path = join(&path, &file.name);
             if is_stray(scope, &path) && !listing.is_ignored(file) {
                 found.push(path);
             }
         }
+
         if depth < MAX_DEPTH {
             // In a fixed order, so that a large workspace has the same warnings on every machine.
             listing.directories.sort_unstable_by(|a, b| b.0.cmp(&a.0));
@@ -56,6 +60,7 @@ pub(super) fn below(root: &Path, scope: &Scope) -> Vec<String> {
             open.extend(below.filter(|(path, ..)| !folders.contains(&path.as_str())));
         }
     }
+
     found
 }
 

@@ -439,6 +439,7 @@ impl Workspace {
             }
             inputs.extend(self.input(path)?.map(|input| (Arc::clone(path), input)));
         }
+
         let found: Vec<(Arc<str>, Arc<[index::IndexedFlows]>)> = inputs
             .into_par_iter()
             .map_with(self.db.clone(), |db, (path, input)| {
@@ -451,6 +452,7 @@ impl Workspace {
                 )
             })
             .collect();
+
         let mut changed = false;
         for (path, flows) in found {
             if let Some(file) = self.files.get_mut(&path).filter(|file| file.flows != flows) {
@@ -458,6 +460,7 @@ impl Workspace {
                 changed = true;
             }
         }
+
         self.index_is_stale |= changed;
         Ok(changed)
     }
@@ -470,6 +473,7 @@ impl Workspace {
                 inputs.push((Arc::clone(path), input));
             }
         }
+
         let index = &self.index;
         let results: Vec<_> = inputs
             .into_par_iter()
@@ -483,11 +487,13 @@ impl Workspace {
                 (path, check, digests)
             })
             .collect();
+
         for (path, check, digests) in results {
             if let Some(file) = self.files.get_mut(&path) {
                 (file.check, file.dependency_digests) = (check, digests);
             }
         }
+
         Ok(())
     }
 

@@ -24,6 +24,7 @@ impl Package {
             .read(manifest::FILE)
             .map_err(OpenError::io(manifest::FILE))?;
         let manifest = manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest;
+
         let mut files = BTreeMap::new();
         for entry in tree
             .list(&Scope::of(&manifest))
@@ -37,6 +38,7 @@ impl Package {
             };
             files.extend(shared.map(|bytes| (entry.path.to_string(), bytes)));
         }
+
         let (plugins, _) = plugin::load(tree, &manifest, None);
         let own = plugins.iter().filter(|plugin| plugin.package().is_none());
         let of_plugins: BTreeMap<String, Vec<u8>> = own
@@ -44,6 +46,7 @@ impl Package {
             .collect();
         let plugin_files = of_plugins.keys().cloned().collect();
         files.extend(of_plugins);
+
         Ok(Self {
             manifest,
             files,
@@ -105,12 +108,14 @@ mod tests {
             ("features/own.dsl", format!("Feature: Own\n\n{scenario}")),
             ("data/a.csv", "id\n".to_owned()),
         ]);
+
         let package = Package::of(&tree).unwrap();
         assert_eq!(package.manifest.license.as_deref(), Some("MIT"));
         assert_eq!(
             package.files.keys().collect::<Vec<_>>(),
             ["contracts/a.contract", "features/steps.dsl"]
         );
+
         let steps = String::from_utf8(package.files["features/steps.dsl"].clone()).unwrap();
         assert!(
             steps.starts_with("Feature: Steps\n")

@@ -120,6 +120,7 @@ impl Permission {
         if let Some((_, permissions)) = known.iter().find(|(name, _)| *name == word) {
             return Ok(permissions);
         }
+
         let names = || known.iter().map(|(name, _)| *name);
         let (verb, kind) = word.split_once(':').unwrap_or((word, word));
         let with = |is_like: &dyn Fn((&str, &str)) -> bool| {
@@ -133,6 +134,7 @@ impl Permission {
             nearest(word, names()).into_iter().collect(),
             names().collect(),
         ];
+
         let choices = choices.iter().find(|choices| !choices.is_empty());
         let quoted: Vec<String> = choices
             .into_iter()

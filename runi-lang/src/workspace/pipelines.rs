@@ -79,6 +79,7 @@ impl Workspace {
         let links = DiskLinks::new(self.tree.as_ref(), self.manifest().environments.values());
         let all: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
         let sensitive = SensitiveColumns::new(&all, &links);
+
         let paths: BTreeSet<&str> = scenarios.iter().map(|(path, _)| *path).collect();
         let build_file = |path: &str| {
             let Some(feature) = lookup.feature(path) else {
@@ -90,10 +91,12 @@ impl Workspace {
                 |offset: u32| u32::try_from(lines.position(offset.into()).line).unwrap_or(u32::MAX);
             build_pipelines(path, &feature, &lookup, engine, &line_of)
         };
+
         let mut built: BTreeMap<&str, Vec<Pipeline>> = paths
             .into_par_iter()
             .map(|path| (path, build_file(path)))
             .collect();
+
         let mut pipelines = Vec::with_capacity(scenarios.len());
         for &(path, facts) in scenarios {
             let Some(of_file) = built.get_mut(path) else {
@@ -105,6 +108,7 @@ impl Workspace {
             else {
                 continue;
             };
+
             let mut pipeline = of_file.swap_remove(at);
             // The sources are the first nodes. Their records also have columns that only the contracts of other sources declare.
             for (node, source) in pipeline.nodes.iter_mut().zip(&facts.sources) {
@@ -117,6 +121,7 @@ impl Workspace {
             }
             pipelines.push(pipeline);
         }
+
         pipelines
     }
 

@@ -41,9 +41,11 @@ impl ProcessingDetails {
         let Some(table) = reader.table(root, "privacy") else {
             return Self::default();
         };
+
         let mut text = |key: &str| reader.string(table, key).map(toml::Spanned::into_inner);
         let [controller, officer, purpose, transfers] =
             ["controller", "officer", "purpose", "transfers"].map(&mut text);
+
         let mut list = |key: &str| {
             Some(
                 reader
@@ -55,6 +57,7 @@ impl ProcessingDetails {
         };
         let [subjects, recipients, measures] =
             ["subjects", "recipients", "measures"].map(&mut list);
+
         Self {
             controller,
             officer,

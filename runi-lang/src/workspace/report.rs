@@ -143,12 +143,14 @@ impl Workspace {
             paths(CONTRACT_NAME_MISSING.id),
             paths(FIELD_NAME_MISSING.id),
         );
+
         let uses_unnamed_field = |path: &str| {
             unnamed_fields.contains(path)
                 || self
                     .dependencies(path)
                     .any(|dependency| unnamed_fields.contains(&dependency))
         };
+
         diagnostics.retain(|diagnostic| {
             let is_follow_up = match diagnostic.code.as_str() {
                 code if code == UNKNOWN_CONTRACT.id => !unnamed_contracts.is_empty(),

@@ -136,6 +136,7 @@ impl Workspace {
     ) -> Runnable {
         let pipelines = self.build(engine, selected);
         let features: BTreeSet<&str> = selected.iter().map(|(path, _)| *path).collect();
+
         // A draft has no pipeline. So the other files need not be read again.
         let built: BTreeSet<(&str, &str)> = pipelines
             .iter()
@@ -149,6 +150,7 @@ impl Workspace {
             .map(|(_, facts)| facts.name.clone())
             .collect();
         let is_complete = pipelines.len() + drafts.len() == selected.len();
+
         // If a scenario has no pipeline, all errors are shown, because any of them may be the cause.
         let used_files =
             (scope == ErrorScope::UsedFiles && is_complete).then(|| self.used_files(&features));
@@ -164,6 +166,7 @@ impl Workspace {
         let counts = |diagnostic: &&Diagnostic| {
             diagnostic.is_error() && !(keep_going && is_missing(diagnostic))
         };
+
         let mut errors: Vec<Diagnostic> = report
             .diagnostics
             .iter()
@@ -174,6 +177,7 @@ impl Workspace {
         if !is_complete && errors.is_empty() {
             errors.extend(features.iter().filter_map(|path| self.unreadable(path)));
         }
+
         Runnable {
             pipelines,
             errors,
@@ -236,6 +240,7 @@ impl Workspace {
         .into();
         let mut open: Vec<String> = features.iter().map(|path| (*path).to_owned()).collect();
         let mut herds = BTreeSet::new();
+
         while let Some(path) = open.pop() {
             if !used.insert(path.clone()) {
                 continue;
@@ -253,6 +258,7 @@ impl Workspace {
             }
             open.extend(self.dependencies(&path));
         }
+
         let of_herds = self
             .files
             .iter()

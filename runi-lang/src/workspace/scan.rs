@@ -102,6 +102,7 @@ fn content(tree: &dyn FileTree, entry: &Entry, known: Option<[u8; 32]>) -> Scann
             size,
         )));
     }
+
     let bytes = match tree.read(&entry.path) {
         Ok(bytes) => bytes,
         Err(error) => {
@@ -111,10 +112,12 @@ fn content(tree: &dyn FileTree, entry: &Entry, known: Option<[u8; 32]>) -> Scann
             )));
         }
     };
+
     let hash = *blake3::hash(&bytes).as_bytes();
     if known == Some(hash) {
         return ScannedContent::Same;
     }
+
     match decode(&entry.path, &bytes) {
         Ok(text) => ScannedContent::Text(hash, text),
         Err(problem) => ScannedContent::Unreadable(problem),
@@ -143,6 +146,7 @@ impl Workspace {
         } else {
             manifest::read(manifest::FILE, &text)
         };
+
         let Some(environment) = reading.manifest.environments.get(&self.environment_name) else {
             let known = reading
                 .manifest
@@ -155,12 +159,14 @@ impl Workspace {
                 known,
             });
         };
+
         let lock_text = match self.tree.read(lock::FILE) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             read => Some(read.map_err(OpenError::io(lock::FILE))?),
         };
         let lock_text = lock_text.as_deref().map(String::from_utf8_lossy);
         let lock = lock::Lock::read(lock_text.as_deref());
+
         let mut environment = environment.clone();
         for (name, text) in &self.variables {
             let Some(variable) = environment.vars.get_mut(name) else {
@@ -178,9 +184,11 @@ impl Workspace {
                     why,
                 })?;
         }
+
         let plugins;
         (environment.plugins, plugins) =
             super::plugin::load(self.tree.as_ref(), &reading.manifest, lock.as_ref().ok());
+
         let environment = Arc::new(environment);
         let herds = Arc::clone(&self.settings.herds);
         self.settings = WorkspaceSettings {
@@ -359,6 +367,7 @@ impl Workspace {
             file.input = Some(input);
             inputs.push((path, input));
         }
+
         let summaries: Vec<_> = inputs
             .into_par_iter()
             .map_with(self.db.clone(), |db, (path, input)| {
@@ -367,6 +376,7 @@ impl Workspace {
                 (path, summary, exports)
             })
             .collect();
+
         let mut changed = Vec::with_capacity(summaries.len());
         let mut exports_changed = false;
         for (path, summary, exports) in summaries {
@@ -377,6 +387,7 @@ impl Workspace {
             }
             changed.push(path);
         }
+
         if exports_changed {
             self.mark_exports_changed();
         }
@@ -407,6 +418,7 @@ impl Workspace {
         let Some(root) = self.tree.disk_root() else {
             return meanwhile();
         };
+
         let files: Vec<(&Arc<str>, &ScannedFile)> = self
             .files
             .iter()
@@ -420,6 +432,7 @@ impl Workspace {
             let folder = state::create_directory(root, "cache").map_err(std::io::Error::other)?;
             cache::store(&folder.join(cache::name(environment)), &header, &files)
         };
+
         rayon::in_place_scope(|scope| {
             scope.spawn(|_| {
                 if let Err(error) = store() {

@@ -33,6 +33,7 @@ impl Workspace {
                 .cloned(),
         );
         found.extend(self.tree.problems());
+
         let manifest = self.manifest();
         found.extend(
             self.tree
@@ -51,9 +52,11 @@ impl Workspace {
                 .filter_map(|file| file.herd.as_ref())
                 .flat_map(|herd| herd.diagnostics.iter().cloned()),
         );
+
         self.clashes(&mut found);
         self.herd_clashes(&mut found);
         self.rebinds(&mut found);
+
         let scenarios: Vec<(&str, &ScenarioFacts)> = self.scenarios().collect();
         dependencies(&scenarios, &mut found);
         let denies_inference = manifest.denies_inference;
@@ -64,6 +67,7 @@ impl Workspace {
             &links,
             denies_inference,
         ));
+
         found.extend(self.now.iter().flat_map(|now| check_ends(&scenarios, *now)));
         self.requirements(&scenarios, &mut found);
         found
@@ -120,6 +124,7 @@ impl Workspace {
         if environment.sources.is_empty() && environment.sinks.is_empty() {
             return;
         }
+
         let (mut sources, mut sinks) = (BTreeSet::new(), BTreeSet::new());
         for file in self.files.values().filter(|file| {
             file.exports
@@ -139,6 +144,7 @@ impl Workspace {
                 }
             }
         }
+
         for (section, what, keys, known) in [
             ("sources", "source", environment.sources.keys(), &sources),
             ("sinks", "sink", environment.sinks.keys(), &sinks),
@@ -169,6 +175,7 @@ impl Workspace {
             .flat_map(|(_, facts)| facts.outputs())
             .map(trim_path)
             .collect();
+
         let mut disk = ExistenceCache {
             tree: self.tree.as_ref(),
             environment: self.environment(),
@@ -176,6 +183,7 @@ impl Workspace {
             known: FxHashMap::default(),
             suggestions: SUGGESTIONS,
         };
+
         for (path, file) in &self.files {
             for requirement in &file.check.checked.requirements {
                 if !disk.has(requirement) {
@@ -202,6 +210,7 @@ fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic
     let place = |(path, facts): &(&str, &ScenarioFacts)| {
         Place::item(*path, format!("Scenario/{}", facts.name))
     };
+
     // A scenario with errors may be the writer.
     if scenarios.iter().all(|(_, facts)| facts.is_valid) {
         let alone = scenarios
@@ -210,6 +219,7 @@ fn dependencies(scenarios: &[(&str, &ScenarioFacts)], found: &mut Vec<Diagnostic
             .filter(|(at, (_, facts))| facts.follows_inputs && graph.upstream(*at).is_empty());
         found.extend(alone.map(|(_, scenario)| no_writer(place(scenario), &scenario.1.slug)));
     }
+
     for cycle in graph.cycles() {
         let members: Vec<&(&str, &ScenarioFacts)> = cycle
             .iter()
@@ -280,15 +290,18 @@ impl<'w> ExistenceCache<'w> {
         if kind == RequirementKind::Secret {
             return self.environment.secret(value).is_some();
         }
+
         let path = trim_path(value);
         if self.is_outside(kind, path) {
             return false;
         }
+
         let below_root = self
             .tree
             .disk_root()
             .and_then(|root| Path::new(path).strip_prefix(root).ok()?.to_str());
         let path = below_root.unwrap_or(path);
+
         if leaves_workspace(path) {
             // Only a run reads data outside the workspace, so it finds out whether the file exists.
             return true;
@@ -297,6 +310,7 @@ impl<'w> ExistenceCache<'w> {
             // Data is rarely committed, so a commit does not show whether a file exists.
             return true;
         }
+
         match kind {
             // Only a run knows which partitions an output has.
             RequirementKind::Glob | RequirementKind::NewFiles | RequirementKind::File

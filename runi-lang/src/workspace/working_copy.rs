@@ -53,6 +53,7 @@ impl FileTree for WorkingCopy {
     fn list(&self, scope: &Scope) -> io::Result<Vec<Entry>> {
         lock(&self.rejected).clear();
         lock(&self.misplaced).clear();
+
         let workspace = WorkspaceDirectory::open(&self.root)?;
         for name in ignored::FILES {
             if let Err(error) = read_file(&self.root, name, ignored::MAX_BYTES)
@@ -61,6 +62,7 @@ impl FileTree for WorkingCopy {
                 lock(&self.rejected).push(rejected_entry(name, &error.to_string()));
             }
         }
+
         let mut found = Vec::new();
         for root in scope.roots() {
             let path = path_without_links(&self.root, root)
@@ -81,6 +83,7 @@ impl FileTree for WorkingCopy {
                 Err(_) => {}
             }
         }
+
         found.sort_unstable_by(|a, b| a.path.cmp(&b.path));
         Ok(found)
     }

@@ -110,6 +110,7 @@ mod tests {
                 code.id,
                 code.name
             );
+
             let (letter, digits) = code.id.split_at(1);
             assert!(
                 digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_digit()),
@@ -122,6 +123,7 @@ mod tests {
                 "{}",
                 code.id
             );
+
             let title = code.page.lines().next().unwrap_or_default();
             assert!(
                 title.starts_with(&format!("# {}: ", code.id)),

@@ -113,6 +113,7 @@ pub fn unknown_step(
             &format!("add an `@do` or a `@then` below it, or define `Step: {name}`"),
         );
     }
+
     let range = diagnostic.place.text_range();
     let arguments: Vec<String> = elsewhere
         .iter()
@@ -122,6 +123,7 @@ pub fn unknown_step(
     let diagnostic = diagnostic
         .with_label("not defined in this file or in this domain")
         .with_help(help.as_str());
+
     match (elsewhere, range) {
         // The step in the other domain may not be the intended one.
         ([domain], Some(range)) => diagnostic.with_fix(
@@ -325,6 +327,7 @@ pub fn unknown_connector(
         format!("unknown connector `{name}`"),
     )
     .with_label("not a connector type");
+
     let is_workbook = ["excel", "xlsx", "xlsm", "xls", "ods"].contains(&name);
     match if is_workbook {
         Some("spreadsheet")

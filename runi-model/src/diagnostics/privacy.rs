@@ -93,6 +93,7 @@ pub fn sensitive_leak(place: Place, leak: Leak<'_>) -> Diagnostic {
             ),
         ),
     };
+
     let is_result = leak.is_result;
     let mut diagnostic = Diagnostic::new(&SENSITIVE_LEAK, place, message)
         .with_label(reason)
@@ -103,6 +104,7 @@ pub fn sensitive_leak(place: Place, leak: Leak<'_>) -> Diagnostic {
     if is_result {
         diagnostic = diagnostic.with_note("if this result identifies nobody, allow it with `@release(…)` below the step that computes it");
     }
+
     match leak.contract {
         Some((_, field)) if !matches!(leak.mask, MaskProblem::Missing) => diagnostic
             .with_secondary(field, "written to this field")
@@ -205,6 +207,7 @@ pub fn release_without_effect(
             .with_label(format!("{} of `{step}` still has the values of `{field}`", quoted_list(kept)))
             .with_help("a release covers only what the step itself computes; to write the values, use a mask or `@access(…)`");
     }
+
     let found = found.with_label(format!(
         "no column and no row of `{step}` depends on `{field}`"
     ));
@@ -344,6 +347,7 @@ pub fn label_lost(
             "remove the field from the contract that lacks the label",
         ),
     };
+
     Diagnostic::new(
         &LABEL_LOST,
         place,

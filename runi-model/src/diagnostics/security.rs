@@ -42,6 +42,7 @@ pub fn vulnerable(
             format!("use a version of Runi with `{name}` {}; or say in an OpenVEX file why it does not matter", versions.join(" or "))
         }
     };
+
     Diagnostic::new(
         &VULNERABLE,
         Place::file(MANIFEST),

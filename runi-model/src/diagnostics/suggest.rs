@@ -129,6 +129,7 @@ pub fn similar_names<'k, S: AsRef<str> + ?Sized + 'k>(
         true => 0,
         false => strsim::damerau_levenshtein(name, candidate),
     };
+
     let others = known
         .into_iter()
         .map(AsRef::as_ref)
@@ -137,6 +138,7 @@ pub fn similar_names<'k, S: AsRef<str> + ?Sized + 'k>(
         .map(|candidate| (distance(candidate), candidate))
         .filter(|(distance, _)| *distance <= limit)
         .collect();
+
     similar.sort_unstable();
     similar.dedup();
     similar

@@ -222,6 +222,7 @@ pub fn impossible_comparison(
         .with_label("the result is always null")
         .with_help(format!("write `{name} is null` or `{name} is not null`"));
     }
+
     Diagnostic::new(
         &IMPOSSIBLE_COMPARISON,
         place,

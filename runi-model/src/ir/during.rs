@@ -32,6 +32,7 @@ impl Pipeline {
             during: Some(interval.to_string()),
             ..self.clone()
         };
+
         let bounds = interval.bindings();
         let bind = |bindings: &mut Bindings| {
             for (name, value) in bindings {
@@ -40,6 +41,7 @@ impl Pipeline {
                 }
             }
         };
+
         bind(&mut pipeline.variables);
         for node in &mut pipeline.nodes {
             match &mut node.kind {
@@ -49,6 +51,7 @@ impl Pipeline {
                 NodeKind::Rows(_) | NodeKind::Query(_) => {}
             }
         }
+
         pipeline
             .sinks
             .iter_mut()
@@ -57,6 +60,7 @@ impl Pipeline {
             .alerts
             .iter_mut()
             .for_each(|alert| alert.target = interval.in_path(&alert.target));
+
         pipeline
     }
 }

@@ -81,11 +81,13 @@ impl Brokers {
             .map_or((None, rest), |(user, servers)| {
                 (Some(user.to_owned()), servers)
             });
+
         let servers = servers
             .trim_end_matches('/')
             .split(',')
             .map(server)
             .collect::<Option<_>>()?;
+
         let mut brokers = Self {
             servers,
             tls: user.is_some(),
@@ -103,6 +105,7 @@ impl Brokers {
                 _ => return None,
             }
         }
+
         Some(brokers)
     }
 

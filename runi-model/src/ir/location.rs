@@ -441,6 +441,7 @@ mod tests {
         ] {
             assert_eq!(database(url).as_deref(), Some("postgres://db/crm"), "{url}");
         }
+
         for url in [
             "db/crm",
             "postgres://db",
@@ -451,6 +452,7 @@ mod tests {
         ] {
             assert_eq!(database(url), None, "{url}");
         }
+
         // The settings could lead elsewhere, although the address stays the same.
         for setting in [
             "host=evil",

@@ -106,6 +106,7 @@ impl Notation {
             true => NaiveDateTime::parse_from_str(text, format).map(|time| time.date()),
             false => NaiveDate::parse_from_str(text, format),
         };
+
         if format.contains("%Z") {
             Some("has `%Z`, but an abbreviation such as `CST` does not name one time zone")
         } else if write!(text, "{}", sample.format(format)).is_err() {
@@ -222,6 +223,7 @@ impl Location {
             .as_deref()
             .filter(|encoding| *encoding != UTF_8_SIG);
         let root = shape.root.as_deref().unwrap_or_default();
+
         let (kind, has_names) = match plain {
             _ if encoding.is_none()
                 && root.is_empty()
@@ -237,6 +239,7 @@ impl Location {
             }
             _ => return plain,
         };
+
         let settings = hash(&(
             plain,
             encoding,

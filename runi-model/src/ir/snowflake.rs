@@ -42,6 +42,7 @@ impl SnowflakeUrl {
         let (user, server) = login
             .rsplit_once('@')
             .filter(|(user, _)| !user.is_empty())?;
+
         let server = server
             .strip_suffix(":443")
             .unwrap_or(server)
@@ -49,6 +50,7 @@ impl SnowflakeUrl {
         let (host, port) = server
             .split_once(':')
             .map_or((&*server, None), |(host, port)| (host, Some(port)));
+
         let has_only = |text: &str, others: &str| {
             !text.is_empty()
                 && text
@@ -60,6 +62,7 @@ impl SnowflakeUrl {
         {
             return None;
         }
+
         let is_account = port.is_none() && !host.contains(".snowflakecomputing.");
         let mut found = Self {
             user: user.to_owned(),
@@ -74,6 +77,7 @@ impl SnowflakeUrl {
             authenticator: Authenticator::Password,
             authorities: None,
         };
+
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
             match setting
                 .split_once('=')
@@ -94,6 +98,7 @@ impl SnowflakeUrl {
                 _ => return None,
             }
         }
+
         Some(found)
     }
 

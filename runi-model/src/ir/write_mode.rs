@@ -102,6 +102,7 @@ impl From<WriteMode> for SerializedWriteMode {
             mode == WriteMode::Append,
             matches!(mode, WriteMode::History { .. }),
         );
+
         match mode {
             WriteMode::Append => Self {
                 append,

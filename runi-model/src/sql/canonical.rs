@@ -163,6 +163,7 @@ impl Canonical {
         let (old, new) = (parts(&self.form), parts(&new.form));
         let ((old_rows, old_columns), (new_rows, new_columns)) =
             (old.split_last()?, new.split_last()?);
+
         let differing = old_columns
             .iter()
             .filter(|column| !new_columns.contains(column));
@@ -173,10 +174,12 @@ impl Canonical {
                     .filter(|column| !old_columns.contains(column)),
             )
             .collect();
+
         // The form of an expression that can fail begins with `(computed`.
         if old_rows != new_rows || differing.iter().any(|column| column.contains("(computed ")) {
             return None;
         }
+
         // A column is written as `(as "name" …)`.
         let name = |column: &&&str| {
             Some(parts(column).get(1)?.trim_matches('"').to_owned())
@@ -238,6 +241,7 @@ fn parts(form: &str) -> Vec<&str> {
         .strip_prefix('(')
         .and_then(|form| form.strip_suffix(')'))
         .unwrap_or(form);
+
     let (mut parts, mut start, mut depth, mut quoted, mut escaped) =
         (Vec::new(), 0, 0_usize, false, false);
     for (at, byte) in inner.bytes().enumerate() {
@@ -255,6 +259,7 @@ fn parts(form: &str) -> Vec<&str> {
             _ => {}
         }
     }
+
     parts.extend(inner.get(start..));
     parts
 }
@@ -355,6 +360,7 @@ mod tests {
                     .collect::<Vec<_>>(),
             )
         };
+
         assert_eq!(changed(&old.form), names(&[]));
         assert_eq!(
             changed(r#"(query (as "a" "x") (as "d" "x") (view "t"))"#),

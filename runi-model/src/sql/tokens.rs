@@ -57,11 +57,13 @@ pub fn token_form(sql: &str) -> String {
     let Some(tokens) = tokens(sql) else {
         return format!("\u{1e}{sql}");
     };
+
     let is_query = tokens.iter().any(|token| token.is_word(&["from"]));
     let mut tokens = tokens.as_slice();
     while let Some(inner) = without_parentheses(tokens) {
         tokens = inner;
     }
+
     let mut out = String::with_capacity(sql.len());
     for (at, token) in tokens.iter().enumerate() {
         // The separator does not occur in tokens, so that `a b` differs from `ab`.
@@ -76,6 +78,7 @@ pub fn token_form(sql: &str) -> String {
             out.push_str(token.text);
         }
     }
+
     out
 }
 

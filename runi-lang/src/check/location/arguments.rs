@@ -59,6 +59,7 @@ impl EndpointArguments<'_, '_> {
         };
         let is_misspelled =
             |key: &String| !is_known(key) && nearest(key, &[expected.to_owned()]).is_some();
+
         let misspelled = self.values.iter().find(|(key, _)| is_misspelled(key));
         match misspelled.map(|(key, value)| (key.clone(), value.place.clone())) {
             Some((key, place)) => {
@@ -92,6 +93,7 @@ impl EndpointArguments<'_, '_> {
             );
             return None;
         };
+
         match ty.text.as_str() {
             "csv" => {
                 let path = self.path()?;
@@ -164,6 +166,7 @@ impl EndpointArguments<'_, '_> {
             );
             return None;
         }
+
         if value.text.len() > MAX_PATH {
             self.report(
                 value.place,
@@ -172,6 +175,7 @@ impl EndpointArguments<'_, '_> {
             );
             return None;
         }
+
         if self.kind == EndpointKind::Sink && value.text.contains(['*', '?']) {
             self.report(
                 value.place,
@@ -180,6 +184,7 @@ impl EndpointArguments<'_, '_> {
             );
             return None;
         }
+
         match scheme(&value.text) {
             Some("http" | "https") if self.kind == EndpointKind::Sink => {
                 self.report(
@@ -205,6 +210,7 @@ impl EndpointArguments<'_, '_> {
             _ if !self.check_local(&value) => return None,
             _ => {}
         }
+
         let path = normalize_path(&value.text);
         if self.kind == EndpointKind::Sink
             && !check_writable(self.ctx, &value.place, &path, value.is_from_environment)
@@ -312,6 +318,7 @@ impl EndpointArguments<'_, '_> {
         let connection =
             self.required("connection", "name the database: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines")?;
         let table = self.required("table", "name the table: `table=\"sales.orders\"`")?;
+
         let Some(found) = environment.connections.get(&connection.text) else {
             let known: Vec<String> = environment.connections.keys().cloned().collect();
             let help = match nearest(&connection.text, &known) {
@@ -330,6 +337,7 @@ impl EndpointArguments<'_, '_> {
             self.report(connection.place, message, &help);
             return None;
         };
+
         if runi_model::ir::Brokers::parse(&found.url).is_some() {
             let message = format!(
                 "`{}` is a connection to Kafka, and not to a database",
@@ -342,6 +350,7 @@ impl EndpointArguments<'_, '_> {
             );
             return None;
         }
+
         self.check_system(&connection, &found.url)?;
         let location = Location::in_database(&found.url, &connection.text, &table.text);
         if location.is_none() {
@@ -433,6 +442,7 @@ impl EndpointArguments<'_, '_> {
         if self.kind == EndpointKind::Sink {
             return None;
         }
+
         let (since, lookback) = (
             self.values.get("since").cloned(),
             self.values.get("lookback").cloned(),
@@ -445,6 +455,7 @@ impl EndpointArguments<'_, '_> {
                 COLUMN,
             );
         }
+
         let since = since?;
         if !is_column {
             if location.is_some_and(|location| location.format.is_database()) {
@@ -456,6 +467,7 @@ impl EndpointArguments<'_, '_> {
             }
             return Some(SinceArgument::Last);
         }
+
         let lookback = lookback.and_then(|lookback| match lookback.text.parse() {
             Ok(time) => Some(time),
             Err(why) => {
@@ -467,6 +479,7 @@ impl EndpointArguments<'_, '_> {
                 None
             }
         });
+
         Some(SinceArgument::Column(SinceColumn {
             name: since.text,
             lookback,
@@ -514,6 +527,7 @@ impl EndpointArguments<'_, '_> {
                 SinkMode::Overwrite
             };
         }
+
         let value = self.values.get("mode").cloned();
         let known = value.as_ref().map(|value| {
             SinkMode::ALL
@@ -521,6 +535,7 @@ impl EndpointArguments<'_, '_> {
                 .find(|(name, _)| *name == value.text)
                 .map(|(_, mode)| *mode)
         });
+
         let mode = match (known, value) {
             (None | Some(Some(SinkMode::Overwrite)), _) => SinkMode::Overwrite,
             (Some(Some(mode)), Some(value)) => {
@@ -566,6 +581,7 @@ impl EndpointArguments<'_, '_> {
                 return SinkMode::Overwrite;
             }
         };
+
         if let Some(location) = location {
             self.check_partition(&location.format);
             self.check_database_mode(&location.format, mode);
@@ -589,6 +605,7 @@ impl EndpointArguments<'_, '_> {
                 "`mode=merge`, `mode=history` or `mode=replace`",
             ),
         ];
+
         for (name, modes, needed) in own {
             if let Some(value) = self
                 .values
@@ -614,6 +631,7 @@ impl EndpointArguments<'_, '_> {
         else {
             return;
         };
+
         let (message, help) = match format {
             Format::Delta => return,
             Format::Postgres { .. } | Format::Database { .. } => (
@@ -634,6 +652,7 @@ impl EndpointArguments<'_, '_> {
             ),
             _ => return,
         };
+
         self.report(place, message.to_owned(), help);
     }
 
@@ -644,6 +663,7 @@ impl EndpointArguments<'_, '_> {
             .get("type")
             .map(|value| value.text.clone())
             .unwrap_or_default();
+
         let mut known: Vec<&str> = match self.kind {
             EndpointKind::Source => vec!["type", "contract", "since", "lookback", "stream"],
             EndpointKind::Sink => vec![
@@ -678,6 +698,7 @@ impl EndpointArguments<'_, '_> {
                     .chain(["path"]),
             );
         }
+
         let names: Vec<String> = known.iter().map(|name| (*name).to_owned()).collect();
         let unknown: Vec<(String, Place)> = self
             .values

@@ -26,10 +26,12 @@ impl EndpointArguments<'_, '_> {
             );
             return None;
         }
+
         self.check_fixed(&table)?;
         if matches!(system, System::MySql | System::Snowflake) {
             return self.database_table();
         }
+
         let path = self.required(
             "path",
             "name the file of the database: `path=\"data/shop.db\"`",
@@ -42,6 +44,7 @@ impl EndpointArguments<'_, '_> {
             );
             return None;
         }
+
         self.check_fixed(&path)?;
         Location::in_file(system, &self.check_path(path)?, &table.text)
     }

@@ -52,6 +52,7 @@ impl<'a> EndpointArguments<'_, 'a> {
             );
             return None;
         }
+
         self.reject_unsupported(declared, &ty);
         let given = |names: &[String]| -> Vec<(String, EndpointArgument)> {
             names
@@ -67,6 +68,7 @@ impl<'a> EndpointArguments<'_, 'a> {
             self.ctx.emit(literal_secret(value.place.clone(), name));
             self.is_valid = false;
         }
+
         let texts = |all: Vec<(String, EndpointArgument)>| {
             all.into_iter()
                 .map(|(name, value)| (name, value.text))
@@ -77,6 +79,7 @@ impl<'a> EndpointArguments<'_, 'a> {
         } else {
             self.path()?
         };
+
         let used = PluginType {
             plugin: Arc::clone(plugin),
             name: ty.text,
@@ -123,6 +126,7 @@ impl<'a> EndpointArguments<'_, 'a> {
                 "remove it, or write `type=delta`",
             ),
         };
+
         for (name, value) in names
             .iter()
             .filter_map(|name| Some((name, self.values.get(*name)?.clone())))
@@ -134,6 +138,7 @@ impl<'a> EndpointArguments<'_, 'a> {
                 help,
             );
         }
+
         if self.kind == EndpointKind::Sink && self.ctx.is_stream.get() {
             let help = "write the rows to a table, and use the plugin in a scenario that reads it";
             self.report(

@@ -106,6 +106,7 @@ impl EndpointArguments<'_, '_> {
 
     pub(super) fn spreadsheet(&mut self) -> Option<Location> {
         let path = self.source_path("spreadsheet")?;
+
         let rows = |text: &str| match text {
             "true" => Some(1),
             "false" => Some(0),
@@ -117,6 +118,7 @@ impl EndpointArguments<'_, '_> {
             ("fill", Merged::Fill),
             ("first", Merged::First),
         ];
+
         let sheet = Sheet {
             name: self.parsed("sheet", "write the name on the tab of the sheet", |name| {
                 (!name.is_empty()).then(|| name.to_owned())
@@ -142,6 +144,7 @@ impl EndpointArguments<'_, '_> {
         const WIDTHS: &str =
             "write the number of characters of each field, such as `widths=\"6, 20, 8\"`";
         const COLUMNS: &str = "write the first and the last character of each field once, from 1: `columns=\"id 1-6, name 7-26\"`";
+
         let path = self.source_path("fixed_width")?;
         let columns = match (
             self.values.contains_key("widths"),
@@ -158,6 +161,7 @@ impl EndpointArguments<'_, '_> {
                 return None;
             }
         };
+
         let format = FixedWidth {
             columns,
             nulls: self.nulls(),
@@ -175,6 +179,7 @@ impl EndpointArguments<'_, '_> {
             .filter(|(key, _)| own.contains(&key.as_str()))
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
+
         let shape = self.shape();
         // The quarantine must be able to hold any record.
         if let Some(key) = self
@@ -200,6 +205,7 @@ impl EndpointArguments<'_, '_> {
                 &format!("remove `{key}=`; Excel opens it correctly with `encoding=\"utf-8-sig\"`"),
             );
         }
+
         self.values = all;
         Location {
             shape: Box::new(shape),
@@ -210,6 +216,7 @@ impl EndpointArguments<'_, '_> {
     fn shape(&mut self) -> Shape {
         let encodings = "write a name such as `\"windows-1252\"`, `\"latin-1\"`, `\"utf-16\"`, `\"shift_jis\"` or `\"utf-8-sig\"`";
         let roots = "write the keys that lead to the records, such as `root=\"data.items\"`, or `root=\"$\"` for the whole document";
+
         let mut field = |key: &str| {
             let name = self
                 .values
@@ -225,6 +232,7 @@ impl EndpointArguments<'_, '_> {
             }
             Some(if name == "true" { key.to_owned() } else { name })
         };
+
         Shape {
             filename: field("filename"),
             file_modified: field("file_modified"),
@@ -247,6 +255,7 @@ impl EndpointArguments<'_, '_> {
             ("earlier", Some(Ambiguous::Earlier)),
             ("later", Some(Ambiguous::Later)),
         ];
+
         let notation = Notation {
             decimal_comma: self
                 .choice("decimal_separator", &[(".", false), (",", true)])
@@ -267,6 +276,7 @@ impl EndpointArguments<'_, '_> {
                 .unwrap_or(false),
             is_sheet: false,
         };
+
         let (decimal, other) = if notation.decimal_comma {
             (',', '.')
         } else {

@@ -12,6 +12,7 @@ impl EndpointArguments<'_, '_> {
         let connection =
             self.required("connection", "name the brokers: `connection=…`, which `[env.NAME.connections]` in `Runi.toml` defines")?;
         let name = self.required("topic", "name the topic: `topic=\"orders\"`")?;
+
         let found = environment.connections.get(&connection.text);
         let section = format!(
             "`[env.{}.connections.{}]` in `Runi.toml`",
@@ -34,6 +35,7 @@ impl EndpointArguments<'_, '_> {
             self.report(connection.place, message, &help);
             return None;
         };
+
         let mut format = MessageFormat::Json;
         if let Some(value) = self.values.get("format").cloned() {
             let Some(known) = MessageFormat::ALL
@@ -60,6 +62,7 @@ impl EndpointArguments<'_, '_> {
             }
             format = known;
         }
+
         if let Some(on) = self
             .values
             .get("on")
@@ -71,6 +74,7 @@ impl EndpointArguments<'_, '_> {
                     .to_owned();
             self.report(on.place, message, "write `type=delta, mode=append`");
         }
+
         if let Some(partition) = self
             .values
             .get("partition")
@@ -83,6 +87,7 @@ impl EndpointArguments<'_, '_> {
                 "write `key=` in place of `partition=`",
             );
         }
+
         let key = self.values.get("key").map(|key| key.text.clone());
         let location = Topic {
             connection: connection.text,

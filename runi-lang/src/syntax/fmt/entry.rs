@@ -88,11 +88,13 @@ impl EntryReader {
         let mut is_first = !matches!(item, SyntaxKind::Root | SyntaxKind::Examples);
         let mut is_below_step = false;
         let mut is_below_table_name = false;
+
         for child in node.children_with_tokens() {
             let range = child.text_range();
             if !is_above_keyword && header.is_some_and(|header| range.end() <= header.end()) {
                 continue;
             }
+
             match child {
                 NodeOrToken::Token(token) if token.kind().is_trivia() => self.trivia(&token),
                 NodeOrToken::Token(token) if token.kind().is_keyword() => {
@@ -131,6 +133,7 @@ impl EntryReader {
                         self.node(&child);
                         continue;
                     }
+
                     let is_step_tag = kind == SyntaxKind::Tag
                         && belongs_to_a_step(&tag_name(&child), &child, is_below_step);
                     let indent = match (kind, item) {
@@ -144,10 +147,12 @@ impl EntryReader {
                         (_, SyntaxKind::Examples) => Some(4),
                         _ => Some(2),
                     };
+
                     is_below_table_name = kind == SyntaxKind::TableName;
                     if kind == SyntaxKind::Tag && !is_above_keyword {
                         is_below_step = tag_name(&child) == "step" || is_below_step && is_step_tag;
                     }
+
                     let begins_item = std::mem::take(&mut is_first)
                         && is_above_keyword
                         && kind == SyntaxKind::Tag;
@@ -205,6 +210,7 @@ impl EntryReader {
             Some(at) => self.column = raw.get(at + 1..).unwrap_or_default().chars().count(),
             None => self.column += raw.chars().count(),
         }
+
         let gap = column.saturating_sub(std::mem::replace(&mut self.end, self.column));
         if is_broken
             && !at_line_start
@@ -216,6 +222,7 @@ impl EntryReader {
             entry.kind = EntryKind::Broken;
             return;
         }
+
         self.entries.push(FormatEntry {
             kind: if is_broken { EntryKind::Broken } else { kind },
             indent,
@@ -254,6 +261,7 @@ fn header_range(node: &SyntaxNode) -> Option<TextRange> {
         .children_with_tokens()
         .filter_map(NodeOrToken::into_token)
         .find(|token| token.kind().is_keyword())?;
+
     let start = keyword.text_range().start();
     let parts = node
         .children()
@@ -270,6 +278,7 @@ fn header_range(node: &SyntaxNode) -> Option<TextRange> {
                     | SyntaxKind::ArgList
             )
         });
+
     Some(parts.fold(keyword.text_range(), |range, part| {
         range.cover(part.text_range())
     }))

@@ -54,6 +54,7 @@ fn sort_step_tags(entries: &mut [FormatEntry]) {
         },
         _ => None,
     };
+
     let mut start = 0;
     while start < entries.len() {
         let length = entries
@@ -68,6 +69,7 @@ fn sort_step_tags(entries: &mut [FormatEntry]) {
                 entry.blank_before = blank;
             }
         }
+
         start += length.max(1);
     }
 }
@@ -95,6 +97,7 @@ fn unaligned(entry: &FormatEntry) -> UnalignedEntry {
             _ => None,
         },
     };
+
     UnalignedEntry::Lines(lines.unwrap_or_else(|| {
         reindent(
             &entry.raw,
@@ -131,11 +134,13 @@ fn header(node: &SyntaxNode, raw: &str) -> Option<String> {
             rowan::NodeOrToken::Token(token) if started && !token.kind().is_trivia() => break,
             _ => continue,
         };
+
         if !out.is_empty() {
             out.push(' ');
         }
         out.push_str(&text);
     }
+
     (!raw.contains('\n') && print::is_same_text(&out, raw)).then_some(out)
 }
 
@@ -162,16 +167,19 @@ fn tag_with_body(tag: &SyntaxNode, entry: &FormatEntry) -> Option<TagWithBody> {
             _ => return None,
         }
     }
+
     let body = body?;
     let name = tag.first_token()?.text().to_owned();
     parts.head = format!("{name}{}", parts.head);
     parts.body = body.text().to_string();
+
     let start = usize::from(body.text_range().start() - tag.text_range().start());
     let before = entry.raw.get(..start)?;
     parts.column = match before.rsplit_once('\n') {
         Some((_, line)) => line.chars().count(),
         None => entry.column + before.chars().count(),
     };
+
     let whole = format!("{}{}{}", parts.head, parts.title, parts.body);
     (!before.contains('#') && print::is_same_text(&whole, &entry.raw)).then_some(parts)
 }
@@ -226,6 +234,7 @@ fn align(texts: &[UnalignedEntry], entries: &[FormatEntry], out: &mut Vec<String
             }
         })
     };
+
     let names = fields().map(|[name, ..]| width(name)).max().unwrap_or(0);
     let types = fields()
         .map(|[_, ty, ..]| width(ty))
@@ -238,6 +247,7 @@ fn align(texts: &[UnalignedEntry], entries: &[FormatEntry], out: &mut Vec<String
         .max()
         .unwrap_or(0);
     let titles = tags().map(|tag| width(&tag.title)).max().unwrap_or(0);
+
     for (text, entry) in texts.iter().zip(entries) {
         out.push(match text {
             UnalignedEntry::Lines(text) => text.clone(),
@@ -278,12 +288,14 @@ fn reindent(text: &str, from: usize, to: usize, all_or_none: bool) -> String {
         .unwrap_or_default()
         .trim_end_matches([' ', '\t'])
         .to_owned();
+
     let rest: Vec<&str> = lines.collect();
     let back = from.saturating_sub(to);
     let is_stuck = all_or_none
         && rest
             .iter()
             .any(|line| !line.trim().is_empty() && blanks(line) < back);
+
     for line in rest {
         out.push('\n');
         let line = line.trim_end_matches([' ', '\t']);
@@ -296,6 +308,7 @@ fn reindent(text: &str, from: usize, to: usize, all_or_none: bool) -> String {
             out.push_str(line.get(blanks(line).min(back)..).unwrap_or(line));
         }
     }
+
     out
 }
 
@@ -311,6 +324,7 @@ fn assemble(entries: &[FormatEntry], lines: &[String]) -> String {
         out.push_str(text);
         out.push('\n');
     };
+
     for (index, (entry, text)) in entries.iter().zip(lines).enumerate() {
         // The last entry may consist of comments only.
         let has_text = !text.is_empty();
@@ -334,9 +348,11 @@ fn assemble(entries: &[FormatEntry], lines: &[String]) -> String {
             );
             blank = blank && is_of_previous;
         }
+
         if !has_text {
             continue;
         }
+
         let indent = if is_broken {
             entry.column
         } else {
@@ -348,5 +364,6 @@ fn assemble(entries: &[FormatEntry], lines: &[String]) -> String {
         };
         line(entry.blank_before || blank, indent, &text);
     }
+
     out
 }

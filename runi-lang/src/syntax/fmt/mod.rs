@@ -53,6 +53,7 @@ fn tokens(tree: &SyntaxNode) -> Vec<(SyntaxKind, SyntaxKind, String)> {
             (parent, token.kind(), text)
         })
         .collect();
+
     tokens.sort();
     tokens
 }

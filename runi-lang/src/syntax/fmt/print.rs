@@ -26,11 +26,13 @@ pub(super) fn one_line(node: &SyntaxNode) -> Option<String> {
             _ if is_value => has_space_before(&token) || token.prev_sibling_or_token().is_none(),
             _ => true,
         };
+
         if space && !out.is_empty() && !out.ends_with(['(', '<', '[', ' ']) {
             out.push(' ');
         }
         out.push_str(token.text());
     }
+
     is_same_text(&out, &node.text().to_string()).then_some(out)
 }
 
@@ -137,10 +139,12 @@ pub(super) fn table(node: &SyntaxNode) -> Option<Vec<String>> {
     {
         return None;
     }
+
     let rows: Vec<Vec<String>> = node
         .children()
         .map(|row| cells(&row))
         .collect::<Option<_>>()?;
+
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         rows.iter()
@@ -150,6 +154,7 @@ pub(super) fn table(node: &SyntaxNode) -> Option<Vec<String>> {
             .unwrap_or(0)
     };
     let widths: Vec<usize> = (0..columns).map(width).collect();
+
     let print = |row: &Vec<String>| {
         let cells = row
             .iter()

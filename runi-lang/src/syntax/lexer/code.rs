@@ -11,6 +11,7 @@ impl Lexer<'_> {
     pub(super) fn code(&mut self, mut line_start: bool) {
         self.open.clear();
         self.checkpoint = None;
+
         loop {
             self.blanks();
             if self.pos >= self.text.len() {
@@ -19,6 +20,7 @@ impl Lexer<'_> {
                 }
                 return;
             }
+
             if matches!(self.byte(0), Some(b'\n' | b'\r')) {
                 if self.open.is_empty() || self.pos < self.strict_until {
                     self.newline();
@@ -31,6 +33,7 @@ impl Lexer<'_> {
                         problems: self.problems.len(),
                     });
                 }
+
                 self.newline();
                 self.blanks();
                 let begins_field =
@@ -43,6 +46,7 @@ impl Lexer<'_> {
                 }
                 continue;
             }
+
             self.code_token(line_start);
             line_start = false;
         }
@@ -54,6 +58,7 @@ impl Lexer<'_> {
         let Some(bracket) = self.open.first().copied() else {
             return false;
         };
+
         let checkpoint = self.checkpoint.take();
         if let Some(checkpoint) = &checkpoint {
             self.strict_until = self.pos;
@@ -62,6 +67,7 @@ impl Lexer<'_> {
             self.problems.truncate(checkpoint.problems);
         }
         self.open.clear();
+
         // An unclosed quote may contain the closing bracket.
         let is_quote_after = |problem: &SyntaxProblem| {
             problem.code() == codes::UNCLOSED_QUOTE.id
@@ -75,6 +81,7 @@ impl Lexer<'_> {
                 1,
             );
         }
+
         self.reported_until = self.strict_until;
         checkpoint.is_some()
     }
@@ -84,6 +91,7 @@ impl Lexer<'_> {
         let Some(first) = rest.chars().next() else {
             return;
         };
+
         match first {
             '#' if self.is_after_blank() => self.rest_of_line(SyntaxKind::Comment, line_start),
             '-' if rest.starts_with("--") => self.rest_of_line(SyntaxKind::SqlComment, line_start),

@@ -164,26 +164,31 @@ impl<'a> Lexer<'a> {
         if self.newline() {
             return;
         }
+
         if self.byte(0) == Some(b'#') {
             self.rest_of_line(SyntaxKind::Comment, false);
             self.newline();
             return;
         }
+
         if self.rest().starts_with("\"\"\"") {
             self.docstring();
             self.code(false);
             return;
         }
+
         if let Some((kind, len)) = self.keyword() {
             self.push(kind, len, true);
             self.header(kind);
             return;
         }
+
         if let Some(len) = words::narration(self.rest()) {
             self.push(SyntaxKind::NarrationKw, len, true);
             self.prose(true);
             return;
         }
+
         if self.in_examples {
             if self.byte(0) == Some(b'|') {
                 self.table_row();
@@ -199,6 +204,7 @@ impl<'a> Lexer<'a> {
                 return;
             }
         }
+
         if words::tag(self.rest()).is_some() {
             self.in_examples = false;
         }

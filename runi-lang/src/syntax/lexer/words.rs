@@ -36,17 +36,20 @@ pub(super) fn misspelled_keyword(
             return Some((SyntaxKind::ScenarioKw, outline.len(), "Scenario"));
         }
     }
+
     let len = rest.bytes().take_while(u8::is_ascii_alphabetic).count();
     // No keyword is longer; long words are not worth comparing.
     if !(3..=12).contains(&len) {
         return None;
     }
+
     let (word, after) = rest.split_at(len);
     let blanks = after.bytes().take_while(|b| *b == b' ').count().min(3);
     let tail = after.get(blanks..)?.strip_prefix(':')?;
     if tail.starts_with(':') {
         return None;
     }
+
     let is_capitalized = word.starts_with(|c: char| c.is_ascii_uppercase());
     KEYWORDS.iter().find_map(|(keyword, kind)| {
         let is_allowed = file == FileKind::Feature || *kind == SyntaxKind::ContractKw;

@@ -8,6 +8,7 @@ impl Parser<'_> {
         self.start(SyntaxKind::Examples);
         self.take();
         self.title();
+
         if self.next_here().is_some_and(|token| {
             token.kind == SyntaxKind::Ident && self.token_text(token) == "with"
         }) {
@@ -22,6 +23,7 @@ impl Parser<'_> {
                 "write arguments as `with name=value, …`",
             );
         }
+
         while let Some(token) = self.next() {
             match token.kind {
                 SyntaxKind::Pipe => self.table(),
@@ -50,6 +52,7 @@ impl Parser<'_> {
                 _ => break,
             }
         }
+
         self.finish();
     }
 

@@ -48,6 +48,7 @@ impl Parser<'_> {
                 }
             }
         }
+
         self.trivia();
         self.finish();
     }
@@ -117,6 +118,7 @@ impl Parser<'_> {
             if begins_item || token.kind == SyntaxKind::TagName && self.item_below().is_some() {
                 return;
             }
+
             self.trivia();
             match token.kind {
                 SyntaxKind::TagName => self.tag(node),
@@ -216,15 +218,18 @@ impl Parser<'_> {
                 &format!("did you mean the tag `@{word}`?"),
             );
         }
+
         if self.is_type_alone(word) {
             return self.nameless_field();
         }
+
         self.start(SyntaxKind::Field);
         self.wrap(SyntaxKind::Name);
         if self.here(SyntaxKind::Colon) {
             self.problem(codes::colon_after_name, self.range_of(self.next()));
             self.take();
         }
+
         let sign = self.next_here().filter(|token| {
             matches!(
                 token.kind,
@@ -235,6 +240,7 @@ impl Parser<'_> {
             self.problem(codes::sign_before_type, self.range_of(sign));
             self.wrap(SyntaxKind::Error);
         }
+
         if self.here(SyntaxKind::Ident) {
             self.data_type();
         } else if self.next_here().is_none_or(|token| {
@@ -247,6 +253,7 @@ impl Parser<'_> {
                 "write `name type`, then tags and a description",
             );
         }
+
         while let Some(token) = self.next_here() {
             match token.kind {
                 SyntaxKind::TagName => self.tag(SyntaxKind::Field),
@@ -257,6 +264,7 @@ impl Parser<'_> {
                 ),
             }
         }
+
         self.finish();
     }
 }

@@ -31,6 +31,7 @@ pub fn parse(text: &str, kind: FileKind) -> ParsedTree {
     let (tokens, mut problems) = lex(text, kind);
     let unreported = problems.len().saturating_sub(MAX_PROBLEMS);
     problems.truncate(MAX_PROBLEMS);
+
     let mut parser = Parser {
         text,
         kind,
@@ -44,6 +45,7 @@ pub fn parse(text: &str, kind: FileKind) -> ParsedTree {
         item_below: (0, None),
     };
     parser.root();
+
     let Parser {
         builder,
         mut problems,
@@ -57,6 +59,7 @@ pub fn parse(text: &str, kind: FileKind) -> ParsedTree {
             unreported,
         )));
     }
+
     ParsedTree {
         green: builder.finish(),
         problems,

@@ -11,6 +11,7 @@ impl Parser<'_> {
         } else {
             self.missing("the step's name", "write `Step: Name(parameter: type)`");
         }
+
         if self
             .next_here()
             .is_some_and(|token| token.kind == SyntaxKind::Punct && self.token_text(token) == "@")
@@ -24,9 +25,11 @@ impl Parser<'_> {
             }
             self.finish();
         }
+
         if self.here(SyntaxKind::LParen) {
             self.parameters();
         }
+
         while let Some(word) = self.next().filter(|token| token.kind == SyntaxKind::Ident) {
             match self.token_text(word) {
                 "needs" => self.columns(SyntaxKind::Needs),
@@ -34,6 +37,7 @@ impl Parser<'_> {
                 _ => break,
             }
         }
+
         if self.next_here().is_some() {
             self.unexpected(
                 "unexpected text in the signature of a step",
@@ -70,6 +74,7 @@ impl Parser<'_> {
         if self.at(SyntaxKind::Colon) {
             self.take();
         }
+
         if self.at(SyntaxKind::Ident) {
             self.data_type();
         } else {
@@ -78,12 +83,14 @@ impl Parser<'_> {
                 "write `name: type`, such as `rate: decimal(4, 2)` or `column: column<string>`",
             );
         }
+
         if self.at(SyntaxKind::Eq) {
             self.take();
             self.start(SyntaxKind::Default);
             self.skip_tokens();
             self.finish();
         }
+
         let is_separated = self.at(SyntaxKind::Comma)
             || self.at(SyntaxKind::RParen)
             || Self::ends_body(self.next());
@@ -94,6 +101,7 @@ impl Parser<'_> {
             );
             self.skip_to_separator();
         }
+
         self.finish();
     }
 
@@ -122,6 +130,7 @@ impl Parser<'_> {
     fn columns(&mut self, node: SyntaxKind) {
         self.start(node);
         self.bump();
+
         loop {
             if !matches!(
                 self.next_here().map(|token| token.kind),
@@ -133,6 +142,7 @@ impl Parser<'_> {
                 );
                 break;
             }
+
             self.start(SyntaxKind::ColumnDecl);
             self.wrap(SyntaxKind::Name);
             if self.here(SyntaxKind::Colon) {
@@ -147,11 +157,13 @@ impl Parser<'_> {
                 );
             }
             self.finish();
+
             if !self.here(SyntaxKind::Comma) {
                 break;
             }
             self.take();
         }
+
         self.finish();
     }
 }

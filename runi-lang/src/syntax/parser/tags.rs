@@ -16,6 +16,7 @@ impl Parser<'_> {
         if index < end {
             return cached;
         }
+
         let mut found = None;
         while let Some(token) = self.tokens.get(index).copied() {
             index += 1;
@@ -28,6 +29,7 @@ impl Parser<'_> {
                 }
                 break;
             }
+
             let name = self.token_text(token).get(1..).unwrap_or_default();
             let mut is_bare = true;
             while let Some(token) = self.tokens.get(index)
@@ -37,6 +39,7 @@ impl Parser<'_> {
                 is_bare &= token.kind.is_trivia();
                 index += 1;
             }
+
             let is_above = match form_of(name) {
                 Some(_) => matches!(name, "module" | "herd" | "accept"),
                 None => is_bare || nearest_tag(name, &[TagPosition::Above]).is_some(),
@@ -45,6 +48,7 @@ impl Parser<'_> {
                 break;
             }
         }
+
         self.item_below = (index, found);
         found
     }
@@ -56,6 +60,7 @@ impl Parser<'_> {
             .map_or("", |token| self.token_text(token))
             .get(1..)
             .unwrap_or_default();
+
         let positions: &[TagPosition] = match parent {
             SyntaxKind::Scenario => &[TagPosition::Scenario, TagPosition::Step],
             SyntaxKind::StepDef => &[TagPosition::Step],
@@ -64,6 +69,7 @@ impl Parser<'_> {
         };
         let form = form_of(name).or_else(|| nearest_tag(name, positions).and_then(form_of));
         self.bump();
+
         let is_touching = self
             .tokens
             .get(self.pos)
@@ -73,10 +79,12 @@ impl Parser<'_> {
         if has_arguments {
             self.arguments();
         }
+
         if parent == SyntaxKind::Field {
             self.finish();
             return;
         }
+
         match form {
             Some(TagForm::Args | TagForm::Named)
                 if !has_arguments && self.bare_arguments(form == Some(TagForm::Args)) => {}
@@ -85,6 +93,7 @@ impl Parser<'_> {
             None if self.has_text_here() => self.titled_body(parent == SyntaxKind::Contract),
             Some(TagForm::Args) | None => {}
         }
+
         if self.has_text_here() {
             self.unexpected(
                 "unexpected text after the tag",
@@ -113,10 +122,12 @@ impl Parser<'_> {
         {
             return false;
         }
+
         let tag = self.previous().map_or("", |token| self.token_text(token));
         self.start(SyntaxKind::ArgList);
         self.argument_items(true);
         self.finish();
+
         let range = self.range_of(Some(first)).cover(self.gap());
         let text = self
             .text
@@ -253,6 +264,7 @@ impl Parser<'_> {
             self.wrap(SyntaxKind::Name);
             self.take();
         }
+
         let mut depth = 0_usize;
         let mut is_empty = true;
         loop {
@@ -260,6 +272,7 @@ impl Parser<'_> {
             let Some(token) = next.filter(|_| !self.ends_list(next)) else {
                 break;
             };
+
             match token.kind {
                 SyntaxKind::Comma | SyntaxKind::RParen if depth == 0 => break,
                 SyntaxKind::LParen | SyntaxKind::LBracket => depth += 1,
@@ -274,6 +287,7 @@ impl Parser<'_> {
                 self.missing("`,`", "separate arguments with commas: `@tag(a=1, b=2)`");
                 break;
             }
+
             self.trivia();
             if is_empty {
                 self.start(SyntaxKind::Value);
@@ -281,6 +295,7 @@ impl Parser<'_> {
             }
             self.bump();
         }
+
         if is_empty {
             self.missing("a value", "write `name=value`");
         } else {

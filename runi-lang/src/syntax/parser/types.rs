@@ -34,6 +34,7 @@ impl Parser<'_> {
         let open = self.range_of(self.next());
         self.start(SyntaxKind::ArgList);
         self.bump();
+
         while let Some(token) = self
             .next_here()
             .filter(|token| !Self::ends_body(Some(*token)))
@@ -49,6 +50,7 @@ impl Parser<'_> {
                 break;
             }
         }
+
         self.finish();
         let range = open.cover(self.gap());
         self.problem(

@@ -105,9 +105,11 @@ fn constraint_tags(
         args.extend(key_args(at, key)?);
         tags.push(tag(if key.primary { "key" } else { "unique" }, args));
     }
+
     for rule in rules {
         tags.push(rule_tag(at, rule)?);
     }
+
     for Reference {
         column,
         contract,
@@ -121,6 +123,7 @@ fn constraint_tags(
             [Some(value(at, column)?), Some(there), on_fail_arg(*on_fail)],
         ));
     }
+
     if let Some(Freshness { within, column }) = freshness {
         tags.push(tag(
             "freshness",
@@ -130,6 +133,7 @@ fn constraint_tags(
             ],
         ));
     }
+
     Ok(tags)
 }
 
@@ -152,9 +156,11 @@ fn evolution_tags(
             ],
         ));
     }
+
     if !reserved.is_empty() {
         tags.push(tag("reserved", list(at, reserved)?));
     }
+
     for Accept {
         rule,
         on,
@@ -182,6 +188,7 @@ fn evolution_tags(
             ],
         ));
     }
+
     Ok(tags)
 }
 
@@ -300,8 +307,10 @@ fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
         deprecated,
         description,
     } = field;
+
     let at = format!("{contract}.{column}");
     let mut parts = vec![name(&at, column)?, data_type(&at, ty)?];
+
     let FieldRules {
         required,
         unique,
@@ -316,6 +325,7 @@ fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
     if let Some(key) = unique {
         parts.push(tag("unique", key_args(&at, key)?));
     }
+
     for (word, bounds) in [("range", range), ("length", length)] {
         if let Some(ValueRange {
             min,
@@ -342,6 +352,7 @@ fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
             ));
         }
     }
+
     if let Some((pattern, on_fail)) = matches {
         parts.push(tag(
             "matches",
@@ -356,6 +367,7 @@ fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
     }
     parts.extend(enumeration.map(|on_fail| tag("enum_policy", [on_fail_arg(Some(on_fail))])));
     parts.extend(conversion.map(|on_fail| tag("type", [on_fail_arg(Some(on_fail))])));
+
     if let Some(unit) = unit {
         parts.push(tag("unit", [Some(value(&at, unit)?)]));
     }
@@ -365,6 +377,7 @@ fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
     parts.extend(
         deprecated.map(|until| tag("deprecated", [until.map(|until| format!("until={until}"))])),
     );
+
     let Sensitivity {
         pii,
         access,
@@ -383,6 +396,7 @@ fn field_line(contract: &str, field: &Field) -> Result<String, UnwritablePart> {
     if let Some(mask) = mask {
         parts.push(mask_tag(&at, mask)?);
     }
+
     if !description.is_empty() {
         parts.push(quoted(&at, description)?);
     }

@@ -27,6 +27,7 @@ pub(super) fn check(written: &[Contract], read: &[Contract]) -> Result<(), Unwri
             }
         }
     }
+
     match read.get(written.len()) {
         Some(more) => Err(UnwritablePart::new(
             &more.name,
@@ -42,6 +43,7 @@ fn within(contract: &Contract, back: &Contract) -> UnwritablePart {
             return within_field(&contract.name, field, back.fields.get(n));
         }
     }
+
     let parts = [
         ("docstring", contract.doc == back.doc),
         ("@owner", contract.owner == back.owner),
@@ -61,6 +63,7 @@ fn within(contract: &Contract, back: &Contract) -> UnwritablePart {
         ("@reserved", contract.reserved == back.reserved),
         ("@accept", contract.accepted == back.accepted),
     ];
+
     let changed = parts.iter().find(|(_, is_equal)| !is_equal);
     let at = changed.map_or(contract.name.clone(), |(part, _)| {
         format!("{} {part}", contract.name)

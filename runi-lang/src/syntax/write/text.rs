@@ -111,6 +111,7 @@ pub(super) fn docstring(at: &str, doc: &str) -> Result<String, UnwritablePart> {
             "the docstring contains a carriage return or a zero byte",
         ));
     }
+
     let is_indented = |line: &str| line.starts_with(char::is_whitespace);
     let (first, rest) = doc.split_once('\n').unwrap_or((doc, ""));
     // The parser removes the common indentation of all lines but the first, so such a text begins on a line of its own.
@@ -119,6 +120,7 @@ pub(super) fn docstring(at: &str, doc: &str) -> Result<String, UnwritablePart> {
             .lines()
             .all(|line| line.is_empty() || is_indented(line));
     let own_line = is_indented(first) || is_rest_indented;
+
     let mut out = String::from("\"\"\"");
     for (n, line) in doc.split('\n').enumerate() {
         if n > 0 || own_line {
@@ -127,6 +129,7 @@ pub(super) fn docstring(at: &str, doc: &str) -> Result<String, UnwritablePart> {
         }
         out.push_str(line);
     }
+
     // A quote at the end would close the docstring too early.
     let close = if own_line || doc.ends_with('"') {
         "\n  \"\"\""
@@ -145,6 +148,7 @@ fn nested(at: &str, ty: &DataType, depth: usize) -> Result<String, UnwritablePar
     if depth > MAX_DEPTH {
         return Err(UnwritablePart::new(at, "the type nests too deeply"));
     }
+
     Ok(match ty {
         DataType::Decimal { precision, scale }
             if !(1..=38).contains(precision) || *scale < 0 || *scale > *precision as i8 =>

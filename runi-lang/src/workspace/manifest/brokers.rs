@@ -26,12 +26,14 @@ pub(super) fn read(
         "a connection to Kafka",
         &["url", "password", "registry", "registry_password"],
     );
+
     let text = url.get_ref().as_str()?;
     let brokers = Brokers::parse(text);
     match &brokers {
         Some(brokers) => check_login(reader, settings, url, brokers.user.is_some(), "password"),
         None => reader.wrong(url, "url", WANTED),
     }
+
     let registry = reader
         .string(settings, "registry")
         .map(|registry| registry.into_inner());
@@ -52,6 +54,7 @@ pub(super) fn read(
             );
         }
     }
+
     let [password, registry_password] =
         ["password", "registry_password"].map(|key| read_reference(reader, settings, key));
     brokers.map(|_| Connection {

@@ -15,6 +15,7 @@ pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Compatibi
     ) else {
         return settings;
     };
+
     let mode = |text: &str| {
         CompatibilityMode::ALL
             .into_iter()
@@ -32,6 +33,7 @@ pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Compatibi
         "`\"last\"`, `\"transitive\"` or `\"since:TAG\"`",
         |text| text.parse().ok(),
     );
+
     if let Some(levels) = reader.table(table, "rules") {
         for (key, value) in levels.iter() {
             let name = key.get_ref().as_ref();
@@ -52,6 +54,7 @@ pub(super) fn read(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Compatibi
             settings.levels.insert(rule.id.to_owned(), level);
         }
     }
+
     settings.accepted = accepted(reader, table);
     settings
 }
@@ -69,6 +72,7 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
         );
         return Vec::new();
     };
+
     let mut accepted = Vec::new();
     for entry in entries.iter() {
         let Some(table) = reader.as_table(entry, "accept") else {
@@ -79,6 +83,7 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
             "`[[compatibility.accept]]`",
             &["rule", "on", "until", "because", "by"],
         );
+
         let on = reader.string(table, "on").map(toml::Spanned::into_inner);
         let texts = ["rule", "until", "because", "by"].map(|key| reader.string(table, key));
         let [Some(rule), Some(until), Some(because), Some(by)] = texts else {
@@ -89,6 +94,7 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
             );
             continue;
         };
+
         match until.get_ref().parse() {
             Ok(day) => {
                 let (rule, because, by) =
@@ -104,5 +110,6 @@ fn accepted(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> Vec<Accept> {
             Err(_) => reader.wrong(&until, "until", "a date, such as `\"2027-01-31\"`"),
         }
     }
+
     accepted
 }

@@ -52,6 +52,7 @@ pub(super) fn read(
             );
             continue;
         }
+
         reader.only(settings, "a connection", &["url", "password"]);
         let password = read_reference(reader, settings, "password");
         let Some(url) = reader.string(settings, "url") else {
@@ -64,12 +65,14 @@ pub(super) fn read(
             }
             continue;
         };
+
         let connection = Connection {
             url: url.get_ref().clone(),
             password,
             registry: None,
             registry_password: None,
         };
+
         if has_password(&connection.url) {
             reader
                 .problems

@@ -88,9 +88,11 @@ impl PackageSource {
             }
             _ => return Err("only one of `rev`, `tag` and `branch`"),
         };
+
         if has_password(&address) {
             return Err("an address without a password, because git knows your logins");
         }
+
         let directory = directory.unwrap_or_default();
         let parts: Vec<&str> = directory
             .split('/')
@@ -99,6 +101,7 @@ impl PackageSource {
         if parts.contains(&"..") {
             return Err("a `directory` inside of the repository");
         }
+
         Ok(Self::Git {
             address,
             reference,
@@ -130,6 +133,7 @@ pub(super) fn read(
     let Some(table) = reader.table(root, "packages") else {
         return packages;
     };
+
     for (name, value) in table.iter() {
         let Some(package) = reader.as_table(value, name.get_ref()) else {
             continue;
@@ -139,6 +143,7 @@ pub(super) fn read(
             "a package",
             &["git", "rev", "tag", "branch", "directory", "artifact"],
         );
+
         if !is_package_name(name.get_ref()) {
             reader.wrong(
                 name,
@@ -147,10 +152,12 @@ pub(super) fn read(
             );
             continue;
         }
+
         let mut text = |key: &str| reader.string(package, key).map(toml::Spanned::into_inner);
         let (git, artifact, directory) = (text("git"), text("artifact"), text("directory"));
         let [rev, tag, branch] = ["rev", "tag", "branch"].map(text);
         let has_reference = rev.is_some() || tag.is_some() || branch.is_some();
+
         let source = match (git, artifact) {
             (Some(address), None) => match PackageSource::git(address, tag, branch, rev, directory)
             {
@@ -182,8 +189,10 @@ pub(super) fn read(
                 continue;
             }
         };
+
         packages.insert(name.get_ref().to_string(), source);
     }
+
     packages
 }
 

@@ -42,10 +42,12 @@ pub(super) fn read(
             "a plugin",
             &["path", "memory", "fuel", "timeout", "hosts"],
         );
+
         if !is_package_name(name) {
             reader.wrong(key, name, "a name that begins with a lower-case letter, and has only such letters, digits, `-` and `_`");
             continue;
         }
+
         let path = match reader.string(table, "path") {
             Some(path) if !is_plain_path(path.get_ref()) => {
                 reader.wrong(
@@ -57,6 +59,7 @@ pub(super) fn read(
             }
             path => path.map_or_else(|| format!("{PLUGINS}/{name}"), toml::Spanned::into_inner),
         };
+
         let mut hosts = Vec::new();
         for host in reader.strings(table, "hosts").unwrap_or_default() {
             let server = host
@@ -78,6 +81,7 @@ pub(super) fn read(
                 );
             }
         }
+
         plugins.insert(
             name.to_owned(),
             PluginSettings {
@@ -87,6 +91,7 @@ pub(super) fn read(
             },
         );
     }
+
     plugins
 }
 
@@ -101,6 +106,7 @@ fn limits(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> PluginLimits {
             size,
         )
         .unwrap_or(limits.memory);
+
     let time = |text: &str| {
         text.parse::<Duration>()
             .ok()
@@ -114,6 +120,7 @@ fn limits(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> PluginLimits {
             time,
         )
         .unwrap_or(limits.timeout);
+
     if let Some(fuel) = table.get("fuel") {
         let number = fuel
             .get_ref()
@@ -124,5 +131,6 @@ fn limits(reader: &mut TomlReader<'_>, table: &DeTable<'_>) -> PluginLimits {
             None => reader.wrong(fuel, "fuel", "a positive number, such as `5_000_000_000`"),
         }
     }
+
     limits
 }

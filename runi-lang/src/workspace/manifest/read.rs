@@ -35,6 +35,7 @@ pub fn read(path: &str, text: &str) -> Reading {
     let mut manifest = Manifest::default();
     let mut rebinds = BTreeMap::new();
     let root = reader.parse(text);
+
     let tables = [
         "workspace",
         "paths",
@@ -51,6 +52,7 @@ pub fn read(path: &str, text: &str) -> Reading {
         "publish",
     ];
     reader.only(&root, "the manifest", &tables);
+
     read_workspace(&mut reader, &root, &mut manifest);
     read_paths(&mut reader, &root, &mut manifest);
     read_environments(&mut reader, &root, &mut manifest.environments, &mut rebinds);
@@ -68,6 +70,7 @@ pub fn read(path: &str, text: &str) -> Reading {
             .string(publish, "registry")
             .map(toml::Spanned::into_inner);
     }
+
     let has_name = root
         .get("workspace")
         .and_then(|table| table.get_ref().as_table())
@@ -88,6 +91,7 @@ fn read_workspace(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mu
     ) else {
         return;
     };
+
     let name = |text: &str| {
         (!text.contains(char::is_control) && !slug(text).is_empty()).then(|| text.to_owned())
     };
@@ -99,9 +103,11 @@ fn read_workspace(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mu
     ) {
         manifest.name = name;
     }
+
     manifest.license = reader
         .string(table, "license")
         .map(toml::Spanned::into_inner);
+
     let edition = |text: &str| EDITIONS.contains(&text).then(|| text.to_owned());
     if let Some(edition) = reader.parsed(
         table,
@@ -111,6 +117,7 @@ fn read_workspace(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mu
     ) {
         manifest.edition = edition;
     }
+
     manifest.version = reader.parsed(
         table,
         "version",
@@ -127,6 +134,7 @@ fn read_paths(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Ma
     ) else {
         return;
     };
+
     for (key, target) in [
         ("contracts", &mut manifest.contracts),
         ("features", &mut manifest.features),
@@ -160,6 +168,7 @@ fn read_environments(
     if let Some(vars) = reader.table(root, "vars") {
         variables::read(reader, vars, &mut common.vars);
     }
+
     let mut open: BTreeMap<&str, &DeTable<'_>> = BTreeMap::new();
     if let Some(all) = reader.table(root, "env") {
         open.extend(all.iter().filter_map(|(name, value)| {
@@ -172,6 +181,7 @@ fn read_environments(
     if !open.contains_key(common.name.as_str()) {
         environments.insert(common.name.clone(), common.clone());
     }
+
     while !open.is_empty() {
         let base = |table: &DeTable<'_>| {
             table
@@ -183,6 +193,7 @@ fn read_environments(
                 environments.contains_key(&base) && !open.contains_key(base.as_str())
             })
         };
+
         let next = open
             .iter()
             .find(|(_, table)| is_ready(table))
@@ -191,6 +202,7 @@ fn read_environments(
         let Some((name, table)) = next.and_then(|name| open.remove_entry(name)) else {
             break;
         };
+
         let base = reader.string(table, "base");
         let wanted = "the name of an environment that exists and is not based on this one";
         let known = base.as_ref().and_then(|base| {
@@ -201,6 +213,7 @@ fn read_environments(
             base: base.map(toml::Spanned::into_inner),
             ..known.unwrap_or(&common).clone()
         };
+
         environments.insert(
             name.to_owned(),
             read_environment(reader, start, table, rebinds),
@@ -230,6 +243,7 @@ fn read_environment(
         "encryption_key",
     ];
     reader.only(table, &format!("`[env.{name}]`"), &known);
+
     if let Some(outputs) = reader.string(table, "outputs") {
         let is_valid = is_place(outputs.get_ref());
         if !is_valid {
@@ -237,9 +251,11 @@ fn read_environment(
         }
         environment.outputs = Some(outputs.into_inner()).filter(|_| is_valid);
     }
+
     if let Some(vars) = reader.table(table, "vars") {
         variables::read(reader, vars, &mut environment.vars);
     }
+
     for (section, target) in [
         ("sources", &mut environment.sources),
         ("sinks", &mut environment.sinks),
@@ -259,6 +275,7 @@ fn read_environment(
             target.insert(key.get_ref().to_string(), EndpointOverride { args });
         }
     }
+
     if let Some(alerts) = reader.table(table, "alerts") {
         environment.alerts.extend(reader.scalars(alerts));
     }
@@ -268,6 +285,7 @@ fn read_environment(
     if let Some(table) = reader.table(table, "stores") {
         stores::read(reader, table, &mut environment.stores);
     }
+
     if let Some(secrets) = reader.table(table, "secrets") {
         for (key, value) in secrets.iter() {
             if !is_secret_reference(key.get_ref()) {
@@ -285,6 +303,7 @@ fn read_environment(
             }
         }
     }
+
     let (mask_key, encryption_key) = read_keys(reader, table, "mask_key");
     environment.mask_key = mask_key.unwrap_or(environment.mask_key);
     environment.encryption_key = encryption_key.unwrap_or(environment.encryption_key);
@@ -376,6 +395,7 @@ fn read_secret(
             .push(problems::literal_secret(reader.place(value), reference));
         return None;
     };
+
     reader.only(table, "a secret", &["env", "file", "generate"]);
     let env = reader
         .string(table, "env")
@@ -387,6 +407,7 @@ fn read_secret(
         .boolean(table, "generate")
         .filter(|on| *on)
         .map(|_| SecretSource::Generate);
+
     let mut sources = [env, file, generate].into_iter().flatten();
     let only = sources.next().filter(|_| sources.next().is_none());
     reader.or_wrong(only, value, reference, WANTED)
@@ -396,6 +417,7 @@ fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Ma
     let Some(table) = reader.table(root, "lints") else {
         return;
     };
+
     for (key, value) in table.iter() {
         let name = key.get_ref().as_ref();
         let Some(code) = find(name).or_else(|| all().find(|code| code.name == name)) else {
@@ -411,6 +433,7 @@ fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Ma
             ));
             continue;
         };
+
         let Some(level) = reader.level(
             value,
             name,
@@ -418,6 +441,7 @@ fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Ma
         ) else {
             continue;
         };
+
         if code.severity == Severity::Error && level != LintLevel::Deny {
             reader.wrong(
                 value,
@@ -426,6 +450,7 @@ fn read_lints(reader: &mut TomlReader<'_>, root: &DeTable<'_>, manifest: &mut Ma
             );
             continue;
         }
+
         manifest.lints.insert(code.id.to_owned(), level);
     }
 }
@@ -475,12 +500,14 @@ header = false
 base = { git = "https://example.com/base.git", tag = "v1" }
 "#,
         );
+
         assert_eq!(reading.diagnostics, vec![]);
         let manifest = reading.manifest;
         assert_eq!(
             (manifest.name.as_str(), manifest.features.as_slice()),
             ("shop", &["pipelines".to_owned()][..])
         );
+
         let prod = &manifest.environments["prod"];
         assert_eq!(
             (prod.vars["limit"].text.as_str(), &prod.vars["limit"].ty),
@@ -495,6 +522,7 @@ base = { git = "https://example.com/base.git", tag = "v1" }
             Some(SecretSource::Env("MASK".to_owned()))
         );
         assert_eq!(prod.secret("secret://shop/other"), None);
+
         assert_eq!(
             manifest.environments["dev"].secret("secret://shop/other"),
             Some(SecretSource::Generate)

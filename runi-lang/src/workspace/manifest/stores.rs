@@ -23,6 +23,7 @@ pub(super) fn read(
         let Some(text) = settings.get(&**name) else {
             continue;
         };
+
         let is_secret = ["SECRET", "TOKEN", "KEY"]
             .iter()
             .any(|part| name.contains(part))
@@ -60,6 +61,7 @@ mod tests {
                 .collect();
             (reading.manifest.environments["prod"].stores.len(), codes)
         };
+
         for valid in [
             "AWS_ALLOW_HTTP = true",
             "AWS_ACCESS_KEY_ID = \"a\"",
@@ -67,6 +69,7 @@ mod tests {
         ] {
             assert_eq!(read(valid), (1, Vec::new()), "{valid}");
         }
+
         for secret in [
             "AWS_SECRET_ACCESS_KEY",
             "AWS_SESSION_TOKEN",

@@ -144,6 +144,7 @@ impl Identity {
                                 `https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main`";
         let is_exact =
             |text: &str| !text.contains(|c: char| c == '*' || c.is_whitespace() || c.is_control());
+
         let (exact, has_any_end) = match self.identity.strip_suffix('*') {
             Some(start) => (start, true),
             None => (self.identity.as_str(), false),
@@ -152,6 +153,7 @@ impl Identity {
         if !is_exact(exact) || has_any_end && !has_end {
             return Some("an exact identity; only a branch or a tag can be `*`");
         }
+
         if self.issuer == Self::GITHUB
             && !(exact.starts_with("https://")
                 && exact.contains(WORKFLOWS)
@@ -159,6 +161,7 @@ impl Identity {
         {
             return Some(WORKFLOW);
         }
+
         let is_repository = |address: &String| {
             address.starts_with("https://") && !address.ends_with('/') && is_exact(address)
         };
@@ -237,10 +240,12 @@ pub(super) fn read_keys(
     let Some(table) = reader.table(root, "keys") else {
         return keys;
     };
+
     for (name, value) in table.iter() {
         let Some(settings) = reader.as_table(value, name.get_ref()) else {
             continue;
         };
+
         let [until, revoked] = ["until", "revoked"].map(|key| {
             settings
                 .get(key)
@@ -248,6 +253,7 @@ pub(super) fn read_keys(
         });
         let replaced = reader.boolean(settings, "replaced").unwrap_or_default();
         let signs = read_signs(reader, settings);
+
         let owner = if settings.contains_key("identity") {
             reader.only(
                 settings,
@@ -270,6 +276,7 @@ pub(super) fn read_keys(
             );
             read_public(reader, settings, value)
         };
+
         if let Some(owner) = owner {
             keys.insert(
                 name.get_ref().to_string(),
@@ -283,6 +290,7 @@ pub(super) fn read_keys(
             );
         }
     }
+
     keys
 }
 
@@ -314,6 +322,7 @@ fn read_public(
         }
         return None;
     };
+
     if public.get_ref().len() != KEY_LENGTH || !public.get_ref().starts_with(KEY_START) {
         reader.wrong(
             &public,
@@ -322,6 +331,7 @@ fn read_public(
         );
         return None;
     }
+
     Some(KeyOwner::Key {
         public: public.into_inner(),
     })
@@ -383,6 +393,7 @@ pub(super) fn read_policy(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Po
     ) else {
         return policy;
     };
+
     if let Some(required) = reader.strings(table, "require") {
         policy.require.clear();
         for value in required {
@@ -394,6 +405,7 @@ pub(super) fn read_policy(reader: &mut TomlReader<'_>, root: &DeTable<'_>) -> Po
             }
         }
     }
+
     policy.licenses = reader
         .strings(table, "licenses")
         .into_iter()
@@ -418,8 +430,10 @@ mod tests {
             "[keys.release]\npublic = \"{public}\"\nuntil = 2027-03-31\n[keys.old]\npublic = \"{public}\"\nrevoked = \"2026-01-02\"\n\
              [policy]\nrequire = [\"tests\"]\nallow_uncommitted = true\n"
         );
+
         let reading = read("Runi.toml", &text);
         assert_eq!(reading.diagnostics, vec![]);
+
         let dates: Vec<_> = reading
             .manifest
             .keys
@@ -428,6 +442,7 @@ mod tests {
             .map(|(a, b)| (a.is_some(), b.is_some()))
             .collect();
         assert_eq!(dates, [(false, true), (true, false)]);
+
         assert_eq!(
             reading.manifest.policy,
             Policy {

@@ -58,6 +58,7 @@ pub(super) fn read(
             reader.wrong(key, name, "a name of letters, digits and `_`");
             continue;
         }
+
         let Some(variable) = variable(reader, name, value) else {
             continue;
         };
@@ -68,6 +69,7 @@ pub(super) fn read(
                 .map_err(|why| format!("a value of type `{}`: {why}", known.ty)),
             None => Ok(variable),
         };
+
         match result {
             Ok(variable) => drop(known.insert(name.to_owned(), variable)),
             Err(wanted) => reader.wrong(value, name, &wanted),
@@ -127,6 +129,7 @@ fn variable(
             return None;
         }
     };
+
     let text = parse_literal(&text, &ty)
         .inspect_err(|why| reader.wrong(value, name, &format!("a value of type `{ty}`: {why}")))
         .ok()?;

@@ -62,6 +62,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
         "connectors",
     ];
     reader.only(&root, "a plugin", &keys);
+
     let version = reader.string(&root, "version");
     if let Some(version) = version
         .as_ref()
@@ -69,6 +70,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
     {
         reader.wrong(version, "version", "three numbers, such as `\"1.2.0\"`");
     }
+
     let (component, command) = (
         reader.string(&root, "component"),
         reader.strings(&root, "command").unwrap_or_default(),
@@ -81,6 +83,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
             help,
         ));
     }
+
     let mut files = BTreeMap::new();
     for file in reader
         .strings(&root, "files")
@@ -94,6 +97,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
             reader.wrong(&file, "files", "the path of a file with code or data in the directory of the plugin, such as `main.py`");
         }
     }
+
     let program = match component {
         Some(file) => Program::Component(file.into_inner()),
         None => Program::Command(command.into_iter().map(Spanned::into_inner).collect()),
@@ -110,6 +114,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
         functions: Vec::new(),
         types: BTreeMap::new(),
     };
+
     let mut names = BTreeSet::new();
     for kind in ["functions", "steps", "formats", "connectors"] {
         for (key, value) in reader
@@ -144,6 +149,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Diagnostic>) -> Pl
             }
         }
     }
+
     problems.extend(reader.finish());
     interface
 }
@@ -178,6 +184,7 @@ fn signature(
             required
         },
     );
+
     let is_missing = |key: &&&str| {
         table.get(**key).is_none_or(|value| {
             value
@@ -200,6 +207,7 @@ fn signature(
         reader.problems.push(problem);
         return None;
     }
+
     let takes = typed(reader, table, "takes");
     if is_step {
         let (needs, columns) = (typed(reader, table, "needs"), typed(reader, table, "gives"));
@@ -211,6 +219,7 @@ fn signature(
             },
         ));
     }
+
     let gives = reader.string(table, "gives")?;
     Some((
         takes?,
@@ -275,6 +284,7 @@ fn declared_type(
             &["read", "write", "options"]
         },
     );
+
     let [reads, writes] = ["read", "write"].map(|key| reader.boolean(table, key).unwrap_or(false));
     if !reads && !writes {
         let problem = invalid_plugin(
@@ -284,6 +294,7 @@ fn declared_type(
         );
         reader.problems.push(problem);
     }
+
     let mut known = BTreeSet::from(RESERVED.map(str::to_owned));
     let [options, secrets] = ["options", "secrets"].map(|key| {
         let mut names = reader.strings(table, key).unwrap_or_default();
@@ -296,6 +307,7 @@ fn declared_type(
         });
         names.into_iter().map(Spanned::into_inner).collect()
     });
+
     Some(DeclaredType {
         is_connector,
         reads,

@@ -139,6 +139,7 @@ pub fn load(
         let Some(plugin) = read(tree, name, settings, &mut problems) else {
             continue;
         };
+
         let place = Place::file(format!("{}/{FILE}", plugin.path));
         if let (Some(package), Some(locked)) = (plugin.package(), &locked)
             && let Some((path, _)) = plugin.files().find(|(path, _)| !locked.contains(path))
@@ -150,6 +151,7 @@ pub fn load(
                 &format!("run `runi update {package}`, or move the plugin to `plugins`"),
             ));
         }
+
         for other in &plugins {
             if let Some(both) = plugin
                 .names()
@@ -166,8 +168,10 @@ pub fn load(
                 ));
             }
         }
+
         plugins.push(plugin);
     }
+
     (plugins, problems)
 }
 
@@ -196,6 +200,7 @@ fn read(
             return None;
         }
     };
+
     let PluginInterface {
         program,
         files: listed,
@@ -204,6 +209,7 @@ fn read(
         functions,
         types,
     } = interface::read(&path, &String::from_utf8_lossy(&described), problems);
+
     let mut files = BTreeMap::from([(FILE.to_owned(), described)]);
     let mut size = 0;
     for (file, place) in listed {
@@ -242,6 +248,7 @@ fn read(
             )),
         }
     }
+
     let (digest, files) = (lock::content_of(&files), PluginFiles(Arc::new(files)));
     let plugin = Arc::new(Plugin {
         name: name.to_owned(),
@@ -260,6 +267,7 @@ fn read(
             gives,
         });
     let functions = functions.collect();
+
     Some(Installed {
         plugin,
         path: settings.path.clone(),
@@ -276,6 +284,7 @@ pub fn called_in<'t>(plugins: &[Installed], texts: impl Iterator<Item = &'t str>
     if plugins.is_empty() {
         return Bindings::new();
     }
+
     let last_word = |text: &str| {
         let word = text
             .trim_end()
@@ -283,6 +292,7 @@ pub fn called_in<'t>(plugins: &[Installed], texts: impl Iterator<Item = &'t str>
             .next();
         word.unwrap_or_default().to_ascii_lowercase()
     };
+
     let called: BTreeSet<String> = texts
         .flat_map(|text| text.rsplit('(').skip(1).map(last_word))
         .collect();
@@ -290,6 +300,7 @@ pub fn called_in<'t>(plugins: &[Installed], texts: impl Iterator<Item = &'t str>
         .iter()
         .flat_map(|plugin| &plugin.functions)
         .filter(|function| called.contains(&function.name));
+
     functions
         .map(|function| {
             (

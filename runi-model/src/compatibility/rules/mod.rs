@@ -173,6 +173,7 @@ mod tests {
                     rule.id,
                     rule.name
                 );
+
                 let (letter, digits) = rule.id.split_at(1);
                 assert!(
                     letter == family.letter.to_string()
@@ -188,6 +189,7 @@ mod tests {
                     "{}",
                     rule.name
                 );
+
                 assert!(
                     rule.explanation.len() > 120 && rule.explanation.ends_with('.'),
                     "{}",
@@ -208,6 +210,7 @@ mod tests {
                 "{}",
                 rule.id
             );
+
             for case in rule.cases {
                 assert!(
                     (case.consumer, case.producer) != (rule.consumer, rule.producer),
@@ -217,6 +220,7 @@ mod tests {
                 );
             }
         }
+
         assert_eq!(
             find("f004").map(|rule| rule.name),
             Some("required-field-removed")

@@ -18,6 +18,7 @@ pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> St
             Severity::Note => "notice",
             severity => severity.as_str(),
         };
+
         let mut properties = Vec::new();
         if !diagnostic.place.path.is_empty() {
             properties.push(format!(
@@ -35,16 +36,19 @@ pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> St
                 properties.push(format!("endColumn={}", end.column));
             }
         }
+
         let name = find(&diagnostic.code).map_or("", |code| code.name);
         properties.push(format!(
             "title={}",
             escape_github_property(format!("{} {name}", diagnostic.code).trim_end())
         ));
+
         let mut message = diagnostic.message.clone();
         if let Some(help) = &diagnostic.help {
             message.push_str("\nhelp: ");
             message.push_str(help);
         }
+
         // Writing to a string cannot fail.
         let _ = writeln!(
             out,
@@ -53,6 +57,7 @@ pub fn github(diagnostics: &[Diagnostic], sources: &Sources, prefix: &str) -> St
             escape_github_text(&message)
         );
     }
+
     out
 }
 

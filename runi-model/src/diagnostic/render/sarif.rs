@@ -83,12 +83,14 @@ fn result(diagnostic: &Diagnostic, rule_ids: &[&str], positions: &mut LineIndexC
         text.push('\n');
         text.push_str(more);
     }
+
     let mut result = value!({
         "ruleId": diagnostic.code,
         "ruleIndex": rule_ids.iter().position(|id| *id == diagnostic.code),
         "level": diagnostic.severity,
         "message": { "text": text },
     });
+
     if !diagnostic.place.path.is_empty() {
         result["locations"] = value!([location(
             &diagnostic.place,
@@ -110,6 +112,7 @@ fn result(diagnostic: &Diagnostic, rule_ids: &[&str], positions: &mut LineIndexC
             .map(|fix| fix_object(fix, positions))
             .collect();
     }
+
     result
 }
 
@@ -202,11 +205,13 @@ mod tests {
         let log: Value = serde_json::from_str(&sarif(&diagnostics, &sources, "a b/")).unwrap();
         let run = &log["runs"][0];
         let result = &run["results"][0];
+
         assert_eq!(log["version"], "2.1.0");
         assert_eq!(
             run["tool"]["driver"]["rules"][result["ruleIndex"].as_u64().unwrap() as usize]["id"],
             "E0602"
         );
+
         let region = &result["locations"][0]["physicalLocation"]["region"];
         assert_eq!(
             region,
@@ -220,6 +225,7 @@ mod tests {
             run["results"][1]["locations"][0]["physicalLocation"].get("region"),
             None
         );
+
         assert_eq!(
             result["locations"][0]["physicalLocation"]["artifactLocation"]["uri"],
             "a%20b/Runi.toml"
