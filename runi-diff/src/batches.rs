@@ -88,6 +88,7 @@ fn reasons(
     let mut reasons: Vec<String> = renamed
         .map(|(what, before, after)| format!("the {what} is now `{after}`, was `{before}`"))
         .collect();
+
     let (before, after) = (inputs(old.plans, old_plan), inputs(new.plans, plan));
     let missing = |from: &BTreeSet<String>, other: &BTreeSet<String>| {
         from.difference(other).cloned().collect::<Vec<_>>()
@@ -106,6 +107,7 @@ fn reasons(
             listed(removed)
         )),
     }
+
     reasons
 }
 

@@ -196,6 +196,7 @@ fn problems(pair: &Pair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagn
         };
         old_version_broken(path, line, &problem.code, &problem.message)
     });
+
     // Errors in an unchanged `Runi.toml` are left to `runi check`.
     let is_manifest_changed = pair
         .changed
@@ -207,6 +208,7 @@ fn problems(pair: &Pair, before: &ParsedFiles, after: &ParsedFiles) -> Vec<Diagn
         .manifest_problems
         .iter()
         .filter(|problem| is_manifest_changed && problem.is_error());
+
     old.chain(
         manifest
             .chain(&pair.skipped)
@@ -241,6 +243,7 @@ fn seeds(drafts: &[DraftItemDiff], before: &ParsedFiles, after: &ParsedFiles) ->
             .map(|draft| draft.item.name.clone()),
     );
     seeds.names.clone_from(&seeds.contracts);
+
     let concerns_writers =
         |change: &ItemChange| change.rule.group == Group::Governance || change.rule.id == F001.id;
     let have_writers = drafts
@@ -249,6 +252,7 @@ fn seeds(drafts: &[DraftItemDiff], before: &ParsedFiles, after: &ParsedFiles) ->
     seeds
         .with_writers
         .extend(have_writers.map(|draft| draft.item.name.clone()));
+
     for (path, feature) in before.features.iter().chain(&after.features) {
         // Includes moved and reformatted files, because only a comparison can tell that their meaning is the same.
         seeds.paths.insert(path.to_string());
@@ -256,6 +260,7 @@ fn seeds(drafts: &[DraftItemDiff], before: &ParsedFiles, after: &ParsedFiles) ->
             .names
             .extend(feature.steps.iter().map(|step| step.name.value.clone()));
     }
+
     seeds
 }
 
@@ -316,6 +321,7 @@ fn add_impact(
         .iter()
         .filter(|item| item.item.kind == ItemKind::Contract && !item.findings.is_empty());
     let contracts: BTreeSet<String> = contracts.map(|item| item.item.name.clone()).collect();
+
     let repository = pair.repository.as_ref();
     let [base_files, head_files] = &pair.repository_files;
     let old = WorkspaceSearch {
@@ -335,6 +341,7 @@ fn add_impact(
         broken: &after.broken,
         ..old
     };
+
     for (search, pipelines, is_new) in [
         (old, &mut plans.before, false),
         (new, &mut plans.after, true),
@@ -351,10 +358,12 @@ fn add_impact(
         if pipelines.is_empty() || findings.peek().is_none() {
             continue;
         }
+
         let result = search.run(pipelines);
         if let Some(extended) = result.own {
             *pipelines = extended;
         }
+
         let engine = make_engine();
         let mut index = ImpactIndex::new(
             repository.map_or("", Repository::prefix),
@@ -366,6 +375,7 @@ fn add_impact(
             .iter()
             .for_each(|package| index.add_package(package));
         findings.for_each(|finding| finding.impact = index.change_hits(&finding.change));
+
         // Skip problems that were already reported for the old version or for this workspace's plans.
         let key = |problem: &Diagnostic| (problem.code.clone(), problem.place.path.clone());
         let reported: BTreeSet<(String, String)> = diff.problems.iter().map(key).collect();

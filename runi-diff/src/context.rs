@@ -28,12 +28,14 @@ pub(super) fn changes(
         let Some(old) = earlier_plan(old_plans, new) else {
             continue;
         };
+
         let mut changes = new_inputs(old, new, plans);
         changes.extend(
             differences(old, new, engine)
                 .into_iter()
                 .map(|difference| runs_differently(new, difference)),
         );
+
         for (mut change, uses) in changes {
             [change.before, change.after] =
                 workspaces.map(|workspace| find_part(workspace, &new.slug, &change.part));
@@ -43,6 +45,7 @@ pub(super) fn changes(
             });
         }
     }
+
     found
 }
 
@@ -85,6 +88,7 @@ pub(super) fn new_inputs(
         else {
             continue;
         };
+
         let known: BTreeSet<&str> = writers(old_plans, &path)
             .map(|(_, sink)| sink.location.path.as_str())
             .collect();
@@ -105,6 +109,7 @@ pub(super) fn new_inputs(
             ));
         }
     }
+
     changes
 }
 
@@ -130,6 +135,7 @@ pub(super) fn has_fitting_data(plans: &[Pipeline], contract: &str, new_field: &s
             };
         sinks.peek().is_some() && sinks.all(has_values)
     };
+
     let bindings = plans
         .iter()
         .flat_map(Pipeline::sources)

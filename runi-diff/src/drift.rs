@@ -53,11 +53,13 @@ pub(super) fn new_mismatches(
     if new.is_empty() {
         return Vec::new();
     }
+
     let old = before.map(mismatches).unwrap_or_default();
     let known: BTreeSet<(&str, &str, &str, &str)> = old.iter().map(ContractMismatch::key).collect();
     let is_new = |mismatch: &&ContractMismatch| {
         !known.contains(&mismatch.key()) && is_field_unchanged(mismatch, parsed)
     };
+
     let change = |mismatch: &ContractMismatch| {
         let item = ChangedItem::scenario(&mismatch.scenario);
         let kind = if mismatch.is_sink { "sink" } else { "step" };
@@ -71,6 +73,7 @@ pub(super) fn new_mismatches(
         change.before = before.and_then(|before| find_part(before, mismatch));
         ScenarioChange::new(change, &mismatch.slug, [before, Some(after)])
     };
+
     new.iter().filter(is_new).map(change).collect()
 }
 
@@ -111,6 +114,7 @@ fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<ContractMisma
             At::Item(item) => item.0.split_once("/field/"),
             At::Range(_) | At::File => None,
         })?;
+
     let path = &problem.place.path;
     let feature = workspace.feature(path)?;
     let scenario = feature
@@ -118,6 +122,7 @@ fn mismatch(workspace: &Workspace, problem: &Diagnostic) -> Option<ContractMisma
         .iter()
         .find(|scenario| scenario.range.contains_range(range))?;
     let (part, is_sink) = part_at(scenario, range)?;
+
     Some(ContractMismatch {
         slug: slug(&scenario.name.value),
         scenario: scenario.name.value.clone(),

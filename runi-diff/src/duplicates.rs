@@ -27,6 +27,7 @@ pub(super) fn exclude_duplicates(
     if new_contracts.is_empty() {
         return Ok(());
     }
+
     let mut unchanged = side
         .paths(Role::Contract)
         .map_err(|error| side.unreadable(error))?;
@@ -47,6 +48,7 @@ pub(super) fn exclude_duplicates(
             else {
                 continue;
             };
+
             let (path, text) = (Arc::clone(&path), Arc::clone(&text));
             let first = ParsedContract {
                 contract: Arc::new(contract),
@@ -61,5 +63,6 @@ pub(super) fn exclude_duplicates(
                 .push(duplicate_contract(duplicate.place(), name, first.place()));
         }
     }
+
     Ok(())
 }

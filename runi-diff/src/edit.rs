@@ -50,6 +50,7 @@ pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
         .entry(name)
         .or_insert(toml_edit::table())
         .as_table_like_mut()?;
+
     let (public, identity) = match &key.owner {
         KeyOwner::Key { public } => (Some(public), None),
         KeyOwner::Identity(identity) => (None, Some(identity)),
@@ -57,6 +58,7 @@ pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
     let issuer = identity
         .map(|identity| &identity.issuer)
         .filter(|issuer| *issuer != Identity::GITHUB);
+
     for (field, value) in [
         ("public", public.cloned().map(toml_edit::value)),
         (
@@ -90,6 +92,7 @@ pub fn with_key(text: &str, name: &str, key: &TrustedKey) -> Option<String> {
             None => table.remove(field),
         };
     }
+
     Some(manifest.to_string())
 }
 
@@ -157,6 +160,7 @@ fn contract_range(text: &str, contract: &str) -> Option<Range<usize>> {
         .children()
         .filter(|item| item.kind() == SyntaxKind::Contract)
         .collect();
+
     let has_name = |item: &SyntaxNode| {
         let text = item.text().to_string();
         let first_line = text.trim_start().lines().next().unwrap_or_default();
@@ -169,6 +173,7 @@ fn contract_range(text: &str, contract: &str) -> Option<Range<usize>> {
             .trim_matches('"')
             == contract
     };
+
     let index = contracts.iter().position(has_name)?;
     let start = contracts.get(index)?.text_range().start();
     let end = contracts

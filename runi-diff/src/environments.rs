@@ -60,6 +60,7 @@ fn compared(pair: &Pair) -> Vec<EnvironmentPair<'_>> {
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
     }
+
     let (old_manifest, new_manifest) = (&pair.base.manifest, &pair.head.manifest);
     let has_changed_herd = pair
         .changed
@@ -75,6 +76,7 @@ fn compared(pair: &Pair) -> Vec<EnvironmentPair<'_>> {
         || old_plugins != new_plugins
         || has_other_levels
         || old_manifest.name != new_manifest.name;
+
     let renamed = |new: &Environment| {
         let mut removed = old_manifest
             .environments
@@ -87,6 +89,7 @@ fn compared(pair: &Pair) -> Vec<EnvironmentPair<'_>> {
             } == *new
         })
     };
+
     let wanted = new_manifest.environments.values().filter(|new| {
         pair.environment
             .as_ref()
@@ -115,6 +118,7 @@ pub(super) fn effects_of_settings(
     make_engine: MakeEngine<'_>,
 ) -> Result<EnvironmentEffects, RequestError> {
     let mut found = EffectCollector::new(pair, make_engine);
+
     for environment in compared(pair)
         .into_iter()
         .filter(|environment| environment.has_changed)
@@ -136,6 +140,7 @@ pub(super) fn effects_of_settings(
             environment,
         );
     }
+
     Ok(found.into_effects())
 }
 
@@ -155,6 +160,7 @@ pub(super) fn effects_of_files(
         secrets: BTreeMap::new(),
         ..environment.clone()
     };
+
     let others = compared(pair)
         .into_iter()
         .filter(|environment| !environment.has_changed);
@@ -166,6 +172,7 @@ pub(super) fn effects_of_files(
             found.compare(&old, &new, environment);
         }
     }
+
     Ok(found.into_effects())
 }
 
@@ -202,6 +209,7 @@ impl<'a> EffectCollector<'a> {
         } = environment;
         let name = &new_environment.name;
         self.effects.add_errors(old, new, name);
+
         let engine = (self.make_engine)();
         // Scenarios with cyclic dependencies have no plan.
         let [old_plans, new_plans] =
@@ -217,6 +225,7 @@ impl<'a> EffectCollector<'a> {
                 plans: &new_plans,
             },
         ];
+
         for plan in &new_plans {
             let mut changes: Vec<(ItemChange, Option<String>)> = Vec::new();
             changes.extend(
@@ -236,6 +245,7 @@ impl<'a> EffectCollector<'a> {
                 );
                 changes.extend(new_inputs(old_plan, plan, [&old_plans, &new_plans]));
             }
+
             for (mut change, uses) in changes {
                 let key = (
                     plan.slug.clone(),
@@ -319,6 +329,7 @@ fn plan_changes(
     let change = |rule, part: &str, message: String| ItemChange::new(rule, &item, part, message);
     let (old, of_plugins) = with_new_plugins(old, new);
     let (old, mut changes) = (&old, Vec::new());
+
     for (node, earlier) in new.nodes.iter().zip(earlier_nodes(old, new)) {
         let NodeKind::Source(source) = &node.kind else {
             continue;
@@ -344,6 +355,7 @@ fn plan_changes(
             format!("the source `{}` is now read {how}", node.name),
         ));
     }
+
     for (sink, earlier) in new.sinks.iter().zip(earlier_sinks(old, new)) {
         let Some(old_sink) = earlier else { continue };
         let name = base_name(&sink.name);
@@ -372,6 +384,7 @@ fn plan_changes(
             changes.push(change(&M005, name, message));
         }
     }
+
     if has_other_key(old, new) || has_other_secret {
         let change = change(&M006, "", "the key of keyed masks changed".to_owned());
         changes.push(ItemChange {
@@ -380,6 +393,7 @@ fn plan_changes(
         });
     }
     changes.extend(alert_changes(&item, old, new));
+
     // Everything that has no rule of its own.
     let is_known = |difference: &PipelineDifference| {
         let explains = |change: &ItemChange| {
@@ -393,6 +407,7 @@ fn plan_changes(
         .into_iter()
         .filter(|difference| !is_known(difference))
         .collect();
+
     changes.extend(
         of_plugins
             .into_iter()
@@ -441,6 +456,7 @@ fn alert_changes(item: &ChangedItem, old: &Pipeline, new: &Pipeline) -> Vec<Item
             .collect()
     };
     let (old, new) = (alerts(old), alerts(new));
+
     let removed = old.difference(&new).map(|(on, to)| {
         (
             &V025,
@@ -453,6 +469,7 @@ fn alert_changes(item: &ChangedItem, old: &Pipeline, new: &Pipeline) -> Vec<Item
             format!("`{to}` now gets alerts on `{}`", on.as_str()),
         )
     });
+
     removed
         .chain(added)
         .map(|(rule, message)| ItemChange::new(rule, item, "", message))

@@ -49,6 +49,7 @@ pub fn add_evidence(
                 ));
             }
         }
+
         let questions: Vec<Question> = item
             .findings
             .iter()
@@ -57,6 +58,7 @@ pub fn add_evidence(
         if questions.is_empty() {
             continue;
         }
+
         let locations = contract_data(pipelines, &after.name);
         if locations.is_empty() {
             unchecked.insert(format!(
@@ -64,6 +66,7 @@ pub fn add_evidence(
                 after.name
             ));
         }
+
         for ContractData {
             name,
             location,
@@ -85,6 +88,7 @@ pub fn add_evidence(
                     continue;
                 }
             };
+
             let uncastable = if is_external {
                 uncastable_fields(data, &probe, &questions)
             } else {
@@ -110,6 +114,7 @@ pub fn add_evidence(
             }
         }
     }
+
     diff.unchecked.extend(unchecked);
 }
 
@@ -205,6 +210,7 @@ pub fn add_live_drift(
             }
         }
     }
+
     diff.unchecked.extend(unchecked);
 }
 
@@ -226,6 +232,7 @@ fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractD
             });
         }
     };
+
     for pipeline in pipelines {
         for (node, source) in pipeline.sources() {
             if source
@@ -236,6 +243,7 @@ fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractD
                 add(&node.name, &source.location, true);
             }
         }
+
         for sink in pipeline
             .sinks
             .iter()
@@ -250,6 +258,7 @@ fn contract_data<'p>(pipelines: &'p [Pipeline], contract: &str) -> Vec<ContractD
             }
         }
     }
+
     found
 }
 

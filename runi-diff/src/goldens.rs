@@ -29,6 +29,7 @@ pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> 
         .head
         .paths(Role::Feature)
         .map_err(|error| pair.head.unreadable(error))?;
+
     let mut found = Vec::new();
     for file in &features
         .into_par_iter()
@@ -47,6 +48,7 @@ pub(super) fn changes(pair: &Pair) -> Result<Vec<ScenarioChange>, RequestError> 
             );
         }
     }
+
     Ok(found)
 }
 
@@ -71,9 +73,11 @@ fn golden_change(
     let files = named_arguments(&golden.args)
         .into_iter()
         .filter(|(name, _)| is_path(name));
+
     let (rule, message) = files
         .map(|(_, file)| with_variables(&file, &environment))
         .find_map(|file| file_change(pair, &file))?;
+
     let item = ChangedItem::scenario(&scenario.name.value);
     let after = Some(FileSpan {
         path: path.to_string(),
@@ -102,6 +106,7 @@ fn file_change(pair: &Pair, path: &str) -> Option<(&'static Rule, String)> {
             .filter(|byte| *byte != b'\r')
             .collect::<Vec<_>>()
     };
+
     let before = rows(pair.base.tree.read(path).ok()?);
     let after = match pair.head.tree.read(path) {
         Ok(bytes) => rows(bytes),
@@ -113,6 +118,7 @@ fn file_change(pair: &Pair, path: &str) -> Option<(&'static Rule, String)> {
         }
         Err(_) => return None,
     };
+
     match (before == after, after.trim_ascii().is_empty()) {
         (true, _) => None,
         (false, true) => Some((

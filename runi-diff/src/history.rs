@@ -55,6 +55,7 @@ fn find_in_file(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractS
         Ok(bytes) => bytes,
         Err(error) => return GitError::from_io(&error).map_or(Ok(ContractState::Absent), Err),
     };
+
     let text: Arc<str> = match decode(&bytes) {
         (text, None) => text.into(),
         (_, Some(problem)) => return Ok(ContractState::Broken(problem.into_diagnostic(path))),
@@ -63,6 +64,7 @@ fn find_in_file(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractS
     if !text.contains(name) {
         return Ok(ContractState::Absent);
     }
+
     let model = read_model(path, FileKind::Contract, &text);
     let Items::Contracts(file) = model.items else {
         return Ok(ContractState::Absent);
@@ -74,6 +76,7 @@ fn find_in_file(tree: &dyn FileTree, path: &str, name: &str) -> Result<ContractS
     else {
         return Ok(ContractState::Absent);
     };
+
     Ok(
         match model.diagnostics.into_iter().find(Diagnostic::is_error) {
             Some(problem) => ContractState::Broken(problem),
@@ -151,6 +154,7 @@ pub fn versions(
         Some(parsed) => vec![(from.clone(), parsed.path.to_string())],
         None => history.last_removal(from)?.into_iter().collect(),
     };
+
     let mut followed = HashSet::new();
     let mut seen = HashSet::new();
     while let Some((start, path)) = open.pop() {
@@ -168,6 +172,7 @@ pub fn versions(
             open.extend(earlier);
         }
     }
+
     // The history of each file is sorted, but those of several files have to be merged.
     versions.sort_by_key(|version| Reverse(version.commit.seconds));
     Ok(versions)
@@ -197,6 +202,7 @@ impl ContractHistory<'_> {
             let state = find(&self.repository.tree(&parent)?, path, self.name)?;
             parents.push((parent, state));
         }
+
         let mut version = ContractVersion {
             commit,
             status: Status::Changed,
@@ -207,6 +213,7 @@ impl ContractHistory<'_> {
             bump: Bump::None,
             is_shallow_boundary,
         };
+
         match state {
             ContractState::Absent => {
                 let was_in_all_parents = !parents.is_empty()
@@ -244,6 +251,7 @@ impl ContractHistory<'_> {
             };
             old_versions.extend(parsed.map(|parsed| (parent, parsed)));
         }
+
         let Some((parent, first)) = old_versions.first() else {
             // The contract may have been removed earlier, and was created again.
             let removal = match version.commit.parents.first() {
@@ -261,6 +269,7 @@ impl ContractHistory<'_> {
                 removal,
             ));
         };
+
         let moved_from = (first.path != new.path).then(|| (parent.clone(), first.path.to_string()));
         let mut changes = compare_located(&first.located(), &new.located(), self.make_engine);
         for (_, old) in old_versions.iter().skip(1) {
@@ -271,11 +280,13 @@ impl ContractHistory<'_> {
                     .any(|other| (other.rule.id, &other.part) == (change.rule.id, &change.part))
             });
         }
+
         // An equivalent contract with the same version number does not count as a version.
         let has_new_number = old_versions
             .iter()
             .all(|(_, old)| old.contract.version != new.contract.version);
         let is_version = moved_from.is_some() || has_new_number || !changes.is_empty();
+
         version.bump = changes.iter().map(required_bump).max().unwrap_or_default();
         version.changes = changes;
         if moved_from.is_some() {
@@ -309,6 +320,7 @@ impl ContractHistory<'_> {
                 ContractState::Absent
             ))
         };
+
         for entry in self
             .repository
             .log(from, Subject::Workspace(scope.clone()))?
@@ -317,6 +329,7 @@ impl ContractHistory<'_> {
             if entry.is_shallow_boundary {
                 continue;
             }
+
             let new_tree = self.repository.tree(&entry.commit)?;
             for parent in &entry.commit.parents {
                 let parent = self.repository.commit(*parent)?;
@@ -340,6 +353,7 @@ impl ContractHistory<'_> {
                 }
             }
         }
+
         Ok(None)
     }
 }
@@ -388,11 +402,13 @@ pub(super) fn tags(
         History::Transitive => None,
         History::Since(name) => Some((name, repository.resolve(name)?)),
     };
+
     let is_ancestor = |old: &Commit, new: &Commit| match repository.merge_base(old, new) {
         Ok(common) => common.id == old.id,
         // If a shallow clone is too short to decide this, include the version.
         Err(error) => matches!(error, GitError::MissingHistory { .. }),
     };
+
     let mut tags = Vec::new();
     for tag in repository.tags()? {
         let is_first = first.as_ref().is_some_and(|(name, _)| **name == tag.name);
@@ -408,6 +424,7 @@ pub(super) fn tags(
             tags.push(tag);
         }
     }
+
     tags.reverse();
     Ok(tags)
 }
@@ -448,6 +465,7 @@ pub(super) fn tagged_versions(
             }
             ContractState::Valid(parsed) => parsed,
         };
+
         if !versions
             .iter()
             .any(|version| version.parsed.contract == parsed.contract)
@@ -459,6 +477,7 @@ pub(super) fn tagged_versions(
             });
         }
     }
+
     tracing::debug!(
         contract = name,
         versions = versions.len(),

@@ -114,6 +114,7 @@ impl CompatibilityJudge<'_> {
             changes,
             ..
         } = changes;
+
         let mut judgement = CompatibilityJudgement::default();
         // The removal of a contract can only be accepted in its old version.
         let mut accepts = after
@@ -132,6 +133,7 @@ impl CompatibilityJudge<'_> {
             after,
             accepts: &accepts,
         };
+
         judgement.findings.extend(
             changes
                 .into_iter()
@@ -143,6 +145,7 @@ impl CompatibilityJudge<'_> {
             .map(|finding| finding.bump)
             .max()
             .unwrap_or_default();
+
         let mut reported: BTreeSet<(&str, String)> = judgement
             .findings
             .iter()
@@ -154,6 +157,7 @@ impl CompatibilityJudge<'_> {
         {
             judgement.findings.push(self.finding(change, &context));
         }
+
         for version in earlier {
             for finding in self.compare_earlier(version, &context) {
                 // Several earlier versions may have the same difference.
@@ -162,6 +166,7 @@ impl CompatibilityJudge<'_> {
                 }
             }
         }
+
         judgement
             .findings
             .sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
@@ -177,6 +182,7 @@ impl CompatibilityJudge<'_> {
         let Some(new) = context.after else {
             return Vec::new();
         };
+
         let context = ItemContext {
             before: Some(version.contract.contract),
             ..*context
@@ -186,6 +192,7 @@ impl CompatibilityJudge<'_> {
             &LocatedContract::without_locations(new),
             self.make_engine,
         );
+
         // Only changes to the data itself are checked against older versions, not version, ownership or policy tags.
         let is_about_data = |change: &ItemChange| !change.rule.id.starts_with(['X', 'O']);
         let findings = changes
@@ -196,6 +203,7 @@ impl CompatibilityJudge<'_> {
             (finding.change.consumer.breaks() || finding.change.producer.breaks())
                 && finding.decision != Decision::Allowed
         };
+
         findings
             .filter(is_breaking)
             .map(|finding| Finding {
@@ -210,6 +218,7 @@ impl CompatibilityJudge<'_> {
         self.apply_expired_aliases(&mut change, context);
         let explicit_level = self.settings.levels.get(rule.id).copied();
         let level = explicit_level.unwrap_or(rule.level);
+
         let worst = match (rule.scope, context.mode) {
             (Scope::Policy, _) | (Scope::Compatibility, CompatibilityMode::Full) => {
                 change.consumer.max(change.producer)
@@ -218,6 +227,7 @@ impl CompatibilityJudge<'_> {
             (Scope::Compatibility, CompatibilityMode::Producer) => change.producer,
             (Scope::Compatibility, CompatibilityMode::None) => Verdict::Compatible,
         };
+
         // An explicit level also applies to compatible changes, but never to a side that is not protected.
         let is_compatible = change.consumer.max(change.producer) == Verdict::Compatible
             && context.mode != CompatibilityMode::None;
@@ -228,6 +238,7 @@ impl CompatibilityJudge<'_> {
         let is_expired = context
             .before
             .is_some_and(|contract| self.is_deprecation_over(contract, &change));
+
         let decision = match (worst.breaks(), level) {
             _ if is_expired => Decision::Allowed,
             (true, Level::Deny) => Decision::Denied,
@@ -243,6 +254,7 @@ impl CompatibilityJudge<'_> {
             }
             Decision::Accepted { .. } | Decision::Allowed => decision,
         };
+
         let help = match decision {
             Decision::Denied | Decision::Warned if rule.id == F001.id => {
                 help::new_field(&change, context.after)
@@ -251,6 +263,7 @@ impl CompatibilityJudge<'_> {
             Decision::Accepted { .. } | Decision::Allowed => String::new(),
         };
         let bump = required_bump(&change);
+
         Finding {
             change,
             decision,
@@ -305,6 +318,7 @@ pub fn next_version(version: Version, bump: Bump) -> Version {
         minor,
         patch,
     } = version;
+
     match bump {
         Bump::None => version,
         Bump::Major if major > 0 => Version {

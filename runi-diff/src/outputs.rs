@@ -92,6 +92,7 @@ pub(super) fn changed_columns(
                 .as_ref()
                 .map(|binding| binding.contract.name.clone())
         };
+
         let mut changes: Vec<ItemChange> = moved_columns(&output)
             .into_iter()
             .chain(rejected_columns(&output, &consumers))
@@ -104,6 +105,7 @@ pub(super) fn changed_columns(
                     .filter_map(|column| lost_column(plan, new, column, &consumers, engine)),
             );
         }
+
         for mut change in changes {
             [change.before, change.after] =
                 workspaces.map(|workspace| find_sink(workspace, &plan.slug, base_name(&new.name)));
@@ -114,6 +116,7 @@ pub(super) fn changed_columns(
             ));
         }
     }
+
     found
 }
 
@@ -126,6 +129,7 @@ fn consumers<'p>(
     let Some(written) = DataPath::new(readers.directory, &sink.location.path) else {
         return Vec::new();
     };
+
     let own = own
         .iter()
         .map(|plan| (readers.directory, plan, format!("\"{}\"", plan.scenario)));
@@ -137,6 +141,7 @@ fn consumers<'p>(
             .iter()
             .map(move |plan| (package.directory.as_str(), plan, name(plan)))
     });
+
     let mut consumers = Vec::new();
     for (directory, plan, scenario) in own.chain(others) {
         for (node, source) in plan.sources() {
@@ -155,6 +160,7 @@ fn consumers<'p>(
             }
         }
     }
+
     consumers
 }
 
@@ -169,11 +175,13 @@ fn moved_columns(OutputPair { plan, old, new }: &OutputPair<'_>) -> Option<ItemC
     if !is_positional(old) || !is_positional(new) {
         return None;
     }
+
     let moved = old
         .columns
         .iter()
         .zip(&new.columns)
         .find(|(before, after)| before.name != after.name)?;
+
     let (sink, before, after) = (base_name(&new.name), &moved.0.name, &moved.1.name);
     let at = new
         .columns
@@ -203,6 +211,7 @@ fn rejected_columns(
             &consumer.location.format,
             Format::Csv(Csv { header: false, .. })
         );
+
         let is_new =
             |column: &&SinkColumn| !old.columns.iter().any(|other| other.name == column.name);
         let extra = new
@@ -211,6 +220,7 @@ fn rejected_columns(
             .filter(is_new)
             .filter(|column| consumer_field(consumer, &column.name, new).is_none());
         let extra: Vec<&String> = extra.map(|column| &column.name).collect();
+
         let positions = |sink: &SinkNode| -> Vec<usize> {
             let position = |column: &SinkColumn| {
                 contract
@@ -221,6 +231,7 @@ fn rejected_columns(
             sink.columns.iter().filter_map(position).collect()
         };
         let is_reordered = positions(old).is_sorted() && !positions(new).is_sorted();
+
         let what = if !extra.is_empty() && (contract.drift.extra == OnFail::Fail || !has_header) {
             format!("now also writes {}", listed(&extra))
         } else if is_reordered
@@ -232,6 +243,7 @@ fn rejected_columns(
         } else {
             return None;
         };
+
         let reader = format!("the source `{}` of {}", consumer.source, consumer.scenario);
         let message = format!(
             "the sink `{sink}` {what}, which `{}` does not allow in {reader}",
@@ -256,6 +268,7 @@ fn lost_column(
 ) -> Option<ItemChange> {
     let (sink_name, column) = (base_name(&sink.name), &old.name);
     let new = sink.columns.iter().find(|other| other.name == *column);
+
     let mut affected: Vec<(Verdict, &OutputConsumer<'_>, &Field)> = Vec::new();
     for consumer in consumers {
         let Some(field) = consumer_field(consumer, column, sink) else {
@@ -279,6 +292,7 @@ fn lost_column(
         };
         affected.push((if stops { Breaking } else { Review }, consumer, field));
     }
+
     // The message names the most severely affected consumer.
     affected.sort_by_key(|(verdict, ..)| Reverse(*verdict));
     let (verdict, consumer, field) = affected.first()?;
@@ -291,6 +305,7 @@ fn lost_column(
         "the source `{}` of {} ({}{more})",
         consumer.source, consumer.scenario, consumer.contract.name
     );
+
     let (rule, message) = match new {
         None => {
             let verb = if field.is_required() {
@@ -316,6 +331,7 @@ fn lost_column(
             )
         }
     };
+
     let mut change = ItemChange::new(
         rule,
         &ChangedItem::scenario(&plan.scenario),

@@ -58,6 +58,7 @@ pub(super) fn plan_both(
     if let Some(old) = &old {
         plans.before = old.pipelines(&before.broken, &[], &mut plans.problems);
     }
+
     if let Some(new) = &new {
         plans.changes = new_mismatches(
             old.as_ref().map(|old| &old.workspace),
@@ -72,6 +73,7 @@ pub(super) fn plan_both(
             ))
         };
         plans.error_texts = plans.errors.iter().filter_map(text).collect();
+
         let mut problems = Vec::new();
         // Errors that are already reported as findings are not repeated as problems.
         plans.after = new.pipelines(&after.broken, &plans.changes, &mut problems);
@@ -91,6 +93,7 @@ pub(super) fn plan_both(
         });
         plans.problems.extend(problems);
     }
+
     if let (Some(old), Some(new)) = (&old, &new) {
         let (workspaces, pipelines) = (
             [&old.workspace, &new.workspace],
@@ -106,11 +109,13 @@ pub(super) fn plan_both(
             directory: pair.repository.as_ref().map_or("", Repository::prefix),
             packages: &packages,
         };
+
         let mut changes = changed_columns(workspaces, pipelines, readers, &*engine);
         changes.extend(forgotten_batches(pair, workspaces, pipelines));
         plans.context_changes = context::changes(workspaces, pipelines, &*engine);
         plans.changes.extend(changes);
     }
+
     Ok(plans)
 }
 
@@ -182,6 +187,7 @@ fn forgotten_batches(
             plans: new,
         },
     ];
+
     let changes = new.iter().flat_map(|plan| {
         batches::forgotten(versions, plan)
             .into_iter()
@@ -287,6 +293,7 @@ impl<'a> CompiledSide<'a> {
         let known: BTreeSet<(&str, &str)> = old_errors
             .map(|problem| (problem.code.as_str(), problem.message.as_str()))
             .collect();
+
         let is_new = |problem: &&Diagnostic| {
             problem.is_error()
                 && !known.contains(&(problem.code.as_str(), problem.message.as_str()))
@@ -294,6 +301,7 @@ impl<'a> CompiledSide<'a> {
                 && !is_reported(problem, reported)
                 && !broken.contains(problem.place.path.as_str())
         };
+
         let mut seen = BTreeSet::new();
         self.report
             .diagnostics
@@ -321,6 +329,7 @@ impl<'a> CompiledSide<'a> {
         let pipelines = workspace
             .pipelines(&*(options.make_engine)(), &[])
             .unwrap_or_default();
+
         let planned: BTreeSet<(&str, &str)> = pipelines
             .iter()
             .map(|plan| (plan.origin.path.as_str(), plan.slug.as_str()))
@@ -333,6 +342,7 @@ impl<'a> CompiledSide<'a> {
             scenarios.peek().is_some()
                 && scenarios.all(|(_, facts)| planned.contains(&(path, facts.slug.as_str())))
         };
+
         let errors = report
             .diagnostics
             .iter()
@@ -351,6 +361,7 @@ impl<'a> CompiledSide<'a> {
                 ));
             }
         }
+
         pipelines
     }
 }

@@ -44,6 +44,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
     if !(pair.base.has_manifest() && pair.head.has_manifest()) {
         return Vec::new();
     }
+
     let (old, new) = (
         &pair.base.manifest.compatibility,
         &pair.head.manifest.compatibility,
@@ -57,6 +58,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
             settings_span(&pair.head, SETTINGS),
         );
     }
+
     let environments = pair
         .base
         .manifest
@@ -71,6 +73,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
             ..ItemChange::new(&P004, &item, format!("env.{name}"), message)
         }
     }));
+
     changes.extend(super::settings::compare(pair));
     changes
 }
@@ -88,6 +91,7 @@ fn default_mode(
             history: settings.history.clone().unwrap_or(history),
         }
     };
+
     let (old, new) = (with_defaults(old), with_defaults(new));
     let change = compare_modes(&old, &new, item)?;
     let part = if old.mode == new.mode {
@@ -95,6 +99,7 @@ fn default_mode(
     } else {
         "default"
     };
+
     Some(ItemChange {
         part: part.to_owned(),
         message: format!("for contracts without `@compatibility`, {}", change.message),
@@ -114,6 +119,7 @@ fn levels(
         let [before, after] = explicit.map(|level| level.unwrap_or(rule.level));
         // An explicit level also applies to compatible changes, so setting it to the default value is a change.
         let is_strict = explicit.map(|level| level.is_some_and(|level| level > Level::Allow));
+
         let message = if before == after {
             let what = if is_strict[1] {
                 "is now set explicitly"
@@ -129,6 +135,7 @@ fn levels(
                 before.as_str()
             )
         };
+
         let (reported, verdict) = match after.cmp(&before) {
             Ordering::Less if before == Level::Deny => (&X002, Breaking),
             Ordering::Less => (&X002, Review),
@@ -143,6 +150,7 @@ fn levels(
             ..ItemChange::new(reported, item, rule.id, message)
         });
     }
+
     changes
 }
 

@@ -292,6 +292,7 @@ fn open_pair(
         Some((GitSide::Commit(commit), _)) => Some(commit.clone()),
         _ => None,
     };
+
     let (mut base, mut base_files) = match base {
         Some(base) => open_side(&repository, base)?,
         None => {
@@ -306,6 +307,7 @@ fn open_pair(
         }
     };
     let (head, head_files) = open_side(&repository, head)?;
+
     let moved = moved_base(&repository, (&base, &base_files), (&head, &head_files))?;
     let (changed, skipped) = match (moved, git_sides) {
         (None, Some((old, new))) => {
@@ -326,6 +328,7 @@ fn open_pair(
             (differing_files(&base, &head)?, head.tree.problems())
         }
     };
+
     let repository_files = [base_files, head_files];
     Ok(Pair {
         repository: Some(repository),
@@ -368,6 +371,7 @@ fn moved_base(
     if base.has_manifest() || !head.has_manifest() {
         return Ok(None);
     }
+
     let mut directories = tree.workspaces().directories;
     if directories.is_empty() {
         return Ok(None);
@@ -375,6 +379,7 @@ fn moved_base(
     let existing = head_files.workspaces().directories;
     directories
         .retain(|directory| directory != repository.prefix() && !existing.contains(directory));
+
     let mut candidates = Vec::new();
     for directory in directories {
         let tree = Arc::new(tree.other_workspace(&directory));
@@ -389,6 +394,7 @@ fn moved_base(
         };
         candidates.push((DiffSide::new(Arc::<GitTree>::clone(&tree), info)?, tree));
     }
+
     if candidates.len() > 1 {
         candidates.retain(|(side, _)| side.manifest.name == head.manifest.name);
     }

@@ -101,6 +101,7 @@ pub(super) fn find_part(workspace: &Workspace, slug: &str, part: &str) -> Option
                 .find(|sink| is_part(&sink.base_name()))
                 .map(|sink| sink.range)
         };
+
         Some(
             source
                 .or_else(step)

@@ -119,6 +119,7 @@ impl<'a> CandidateFeatures<'a> {
         for (_, text) in features.iter_mut().filter(|(_, text)| text.contains("${")) {
             *text = with_variables(text, &environment).into();
         }
+
         let has_bindings = !(environment.sources.is_empty() && environment.sinks.is_empty());
         let needs_paths =
             |text: &str| has_bindings || ["//", "/./"].iter().any(|part| text.contains(part));
@@ -137,6 +138,7 @@ impl<'a> CandidateFeatures<'a> {
                     .map(|name| format!("\n# \"{name}\""));
                 *text = format!("{text}{}", missing.collect::<String>()).into();
             });
+
         Ok(Self {
             side,
             environment,
@@ -178,6 +180,7 @@ impl<'a> CandidateFeatures<'a> {
             features,
             selected,
         } = self;
+
         let mut paths: BTreeSet<Arc<str>> = side.paths(Role::Herd)?.into_iter().collect();
         let mut contracts: BTreeSet<String> = selected
             .values()
@@ -192,6 +195,7 @@ impl<'a> CandidateFeatures<'a> {
             &mut paths,
             &mut contracts,
         );
+
         if !contracts.is_empty() {
             paths.extend(contract_files(
                 side,
@@ -199,6 +203,7 @@ impl<'a> CandidateFeatures<'a> {
                 contracts,
             )?);
         }
+
         let files = side
             .files()?
             .iter()
@@ -249,6 +254,7 @@ pub(super) fn select_files(
         .iter()
         .map(|path| path.as_str().into())
         .collect();
+
     while !names.is_empty() || !paths.is_empty() {
         let is_affected = |path: &str, text: &str| {
             paths.contains(path)
@@ -260,6 +266,7 @@ pub(super) fn select_files(
             .iter_mut()
             .map(|side| side.select(is_affected))
             .collect();
+
         // Later rounds only have to search for what this round found.
         let (found_paths, found_names): (Vec<_>, Vec<_>) = found.into_iter().unzip();
         (paths, names) = (
@@ -267,11 +274,13 @@ pub(super) fn select_files(
             found_names.into_iter().flatten().collect(),
         );
     }
+
     add_neighbours(&mut candidates, seeds);
     let is_unfollowed = |path: &str, _: &str| seeds.unfollowed_paths.contains(path);
     candidates
         .iter_mut()
         .for_each(|side| drop(side.select(is_unfollowed)));
+
     candidates
         .into_iter()
         .map(|side| side.into_files(&seeds.contracts))
@@ -294,6 +303,7 @@ fn add_neighbours(candidates: &mut [CandidateFeatures<'_>], seeds: &SelectionSee
             .flat_map(|side| &side.selected)
             .filter(is_changed)
     };
+
     let reads: BTreeSet<String> = changed()
         .flat_map(|(_, links)| links.reads.iter().cloned())
         .collect();
@@ -303,6 +313,7 @@ fn add_neighbours(candidates: &mut [CandidateFeatures<'_>], seeds: &SelectionSee
     if reads.is_empty() && scenarios.is_empty() {
         return;
     }
+
     let fixed_parts: Vec<&str> = reads
         .iter()
         .map(|path| literal_prefix(path))
@@ -314,6 +325,7 @@ fn add_neighbours(candidates: &mut [CandidateFeatures<'_>], seeds: &SelectionSee
             .filter_map(declared_scenario)
             .any(|name| scenarios.contains(&slug(name)))
     };
+
     candidates
         .iter_mut()
         .for_each(|side| drop(side.select(|_, text| uses(text) || has_scenario(text))));
@@ -336,6 +348,7 @@ fn add_step_files(
         .values()
         .flat_map(|links| links.steps.iter().cloned())
         .collect();
+
     while !wanted.is_empty() {
         let found: Vec<(Arc<str>, FeatureLinks)> = features
             .par_iter()
@@ -352,6 +365,7 @@ fn add_step_files(
             })
             .filter(|(_, links)| links.provides.iter().any(|name| wanted.contains(name)))
             .collect();
+
         wanted.clear();
         for (path, links) in found {
             paths.insert(path);
@@ -375,6 +389,7 @@ fn contract_files(
         .map(|path| (normalized_file_name(path), path))
         .collect();
     let mut by_contract: Option<BTreeMap<String, Vec<FileText>>> = None;
+
     while let Some(name) = wanted.pop_first() {
         if !searched.insert(name.clone()) {
             continue;
@@ -393,6 +408,7 @@ fn contract_files(
                 .cloned()
                 .unwrap_or_default();
         }
+
         for (path, text) in texts {
             let Items::Contracts(file) = read_model(&path, FileKind::Contract, &text).items else {
                 continue;
@@ -405,6 +421,7 @@ fn contract_files(
             found.insert(path);
         }
     }
+
     Ok(found)
 }
 
@@ -499,6 +516,7 @@ impl FeatureLinks {
         let Items::Feature(feature) = read_model(path, FileKind::Feature, text).items else {
             return links;
         };
+
         for scenario in &feature.scenarios {
             links.scenarios.insert(slug(&scenario.name.value));
             let paths = paths(scenario, environment);
@@ -510,12 +528,14 @@ impl FeatureLinks {
                     .extend(arguments(&source.args, &["contract"]));
                 links.reads.extend(arguments(&source.args, &["table"]));
             }
+
             for step in &scenario.steps {
                 links.steps.insert(step.name.value.clone());
                 links
                     .contracts
                     .extend(step.contract.iter().map(|name| name.value.clone()));
             }
+
             for sink in &scenario.sinks {
                 links.contracts.extend(arguments(&sink.args, &["contract"]));
                 links
@@ -530,6 +550,7 @@ impl FeatureLinks {
                 );
             }
         }
+
         for step in &feature.steps {
             links.provides.insert(step.name.value.clone());
             links.contracts.extend(
@@ -541,6 +562,7 @@ impl FeatureLinks {
                     }),
             );
         }
+
         links
     }
 }

@@ -28,12 +28,14 @@ pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
         };
     let in_manifest =
         |part: &str| [&pair.base, &pair.head].map(|side| settings_span(side, &format!("[{part}")));
+
     let mut changes = Vec::from_iter(change(
         TRUST.to_owned(),
         "the workspace".to_owned(),
         of_trust(&pair.base.manifest, &pair.head.manifest),
         in_manifest("workspace"),
     ));
+
     for (name, new) in pair
         .head
         .manifest
@@ -55,6 +57,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
             in_manifest(&format!("env.{name}")),
         ));
     }
+
     if pair.base.manifest.plugins != pair.head.manifest.plugins {
         let [old, new] = [&pair.base, &pair.head]
             .map(|side| plugin::load(side.tree.as_ref(), &side.manifest, None).0);
@@ -85,6 +88,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
             ));
         }
     }
+
     let (earlier, later) = (
         changed_herds(&pair.base, &pair.changed[0]),
         changed_herds(&pair.head, &pair.changed[1]),
@@ -106,6 +110,7 @@ pub(super) fn compare(pair: &Pair) -> Vec<ItemChange> {
             [before, after],
         ));
     }
+
     changes
 }
 

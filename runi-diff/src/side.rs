@@ -224,6 +224,7 @@ impl ParsedFiles {
             content,
             diagnostics,
         } = file;
+
         let errors: Vec<Diagnostic> = diagnostics
             .into_iter()
             .filter(Diagnostic::is_error)
@@ -231,6 +232,7 @@ impl ParsedFiles {
         if !errors.is_empty() {
             self.broken.insert(Arc::clone(&path));
         }
+
         if let Some((text, items)) = content {
             self.texts.insert(path.to_string(), Arc::clone(&text));
             match items {
@@ -241,6 +243,7 @@ impl ParsedFiles {
                 Items::Feature(feature) => self.excluded.extend(ChangedItem::all_in(&feature)),
             }
         }
+
         self.problems.extend(errors);
     }
 
@@ -260,6 +263,7 @@ impl ParsedFiles {
                 self.excluded.insert(ChangedItem::contract(&name));
                 continue;
             }
+
             let parsed = ParsedContract {
                 contract: Arc::new(contract),
                 path: Arc::clone(path),
@@ -298,8 +302,10 @@ fn contracts_with_errors(
             contract.name.clone(),
         ))
     };
+
     let mut starts: Vec<(usize, String)> = file.contracts.iter().filter_map(start).collect();
     starts.sort_unstable();
+
     let mut broken = BTreeSet::new();
     for place in errors.iter().flat_map(|error| {
         error
@@ -324,6 +330,7 @@ fn contracts_with_errors(
             None => broken.extend(file.contracts.iter().map(|contract| contract.name.clone())),
         }
     }
+
     broken
 }
 
@@ -347,6 +354,7 @@ impl ParsedFile {
                 diagnostics: vec![problem],
             }))
         };
+
         let Some(stat) = side.tree.stat(path) else {
             return Ok(None);
         };
@@ -358,6 +366,7 @@ impl ParsedFile {
         {
             return Ok(None);
         }
+
         let size = usize::try_from(stat.size).unwrap_or(usize::MAX);
         if size > syntax::MAX_BYTES {
             return unreadable(file_too_large(Place::file(path), size));
@@ -372,6 +381,7 @@ impl ParsedFile {
                 };
             }
         };
+
         match syntax::decode(&bytes) {
             (_, Some(problem)) => unreadable(problem.into_diagnostic(path)),
             (text, None) => {

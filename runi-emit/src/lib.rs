@@ -190,6 +190,7 @@ fn in_order<T>(
     let order = graph
         .order(&(0..pipelines.len()).collect())
         .unwrap_or_else(|_| (0..pipelines.len()).collect());
+
     let (mut scenarios, mut gaps, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
     for (index, pipeline) in order
         .into_iter()
@@ -214,6 +215,7 @@ fn in_order<T>(
             }
             None => emit(pipeline),
         };
+
         match lowered {
             Ok((scenario, own)) => {
                 gaps.extend(own);
@@ -225,6 +227,7 @@ fn in_order<T>(
             }
         }
     }
+
     (scenarios, gaps)
 }
 

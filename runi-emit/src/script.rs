@@ -21,6 +21,7 @@ pub(crate) fn write(
         dialect.command()
     ));
     head.push(format!("-- The outputs are tables in the schema {TABLES}. If a statement fails, none of them changes."));
+
     let keys: BTreeSet<&String> = scenarios
         .iter()
         .filter_map(|scenario| scenario.key_variable.as_ref())
@@ -32,11 +33,13 @@ pub(crate) fn write(
         head.push("--\n-- What this script lacks:".to_owned());
         head.extend(gaps.iter().map(|gap| format!("--   {gap}")));
     }
+
     let body = scenarios
         .iter()
         .map(|scenario| statements(scenario, dialect))
         .collect::<Vec<_>>()
         .join("\n\n");
+
     let schemas =
         format!("create schema if not exists {TABLES};\ncreate schema if not exists {HELPERS};");
     let mut parts = vec![head.join("\n"), dialect.begin().to_owned(), schemas];
@@ -68,11 +71,13 @@ fn statements(scenario: &LoweredScenario, dialect: &dyn Dialect) -> String {
         is_sensitive,
         ..
     } = scenario;
+
     let mut text = format!("-- {}\n-- {}\n\n", "=".repeat(100), one_line(title));
     text += &format!("drop schema if exists {schema} cascade;\ncreate schema {schema};\n");
     if *is_sensitive {
         text += "\n-- The views and tables of this scenario have values without their masks, so they are temporary.";
     }
+
     let temporary = if *is_sensitive { "temporary " } else { "" };
     for statement in &scenario.statements {
         text.push('\n');
@@ -97,6 +102,7 @@ fn statements(scenario: &LoweredScenario, dialect: &dyn Dialect) -> String {
             ScriptStatement::Output(output) => format!("{}\n", publish(output)),
         });
     }
+
     text.trim_end().to_owned()
 }
 
@@ -115,6 +121,7 @@ fn publish(output: &OutputTable) -> String {
         indented(&definitions.join(",\n"))
     );
     let insert = format!("insert into {table} ({columns})\nselect {columns}\nfrom {rows} as added");
+
     let same = |key: &String| {
         let is_nullable = output
             .columns
@@ -137,6 +144,7 @@ fn publish(output: &OutputTable) -> String {
         .collect::<Vec<_>>()
         .join(" and ");
     let deleted = name(DELETED);
+
     match mode {
         WriteMode::Append => format!("{create}\n{insert};"),
         WriteMode::Replace { by, delete, .. } if by.is_empty() => {
@@ -172,6 +180,7 @@ fn history(output: &OutputTable, by: &[String]) -> String {
             .map(|column| column.name.as_str())
             .filter(|column| ![VALID_FROM, VALID_TO].contains(column))
     };
+
     let (all, key) = (
         names(values()),
         names(
@@ -185,6 +194,7 @@ fn history(output: &OutputTable, by: &[String]) -> String {
         .map(name)
         .map(|column| format!("\n      or {column} is distinct from lag({column}) over earlier"))
         .collect();
+
     format!(
         r#"create temporary table "runi:versions" as
 with events as (

@@ -74,6 +74,7 @@ pub(crate) fn lenses(project: &EditorProject, path: &str, uri: &Url) -> Vec<Code
             data: None,
         }
     };
+
     project
         .analysis
         .lenses(path)
@@ -102,6 +103,7 @@ impl LanguageServer {
             found
                 .ok_or_else(|| format!("{uri} is not part of a workspace; `runi init` creates one"))
         };
+
         let (title, job) = match params.command.as_str() {
             PREVIEW => {
                 let PreviewArgument { uri, step } = parse(argument)?;
@@ -138,9 +140,11 @@ impl LanguageServer {
                 ));
             }
         };
+
         if self.running.threads >= MAX_RUNNING {
             return Err(format!("{MAX_RUNNING} previews or tests are still running; wait for them, or restart the language server").into());
         }
+
         let (run, events, own_id) = (Arc::clone(&self.host.run), self.events.clone(), id.clone());
         let work = move || {
             let outcome =
@@ -154,6 +158,7 @@ impl LanguageServer {
             .stack_size(self.host.stack_size)
             .spawn(work);
         thread.map_err(|error| format!("the system refused a thread: {error}"))?;
+
         self.running.threads += 1;
         self.running.titles.insert(id.clone(), title);
         Ok(())
@@ -177,6 +182,7 @@ impl LanguageServer {
         let Some(title) = self.running.titles.remove(&id) else {
             return;
         };
+
         if !self.client_has("/initializationOptions/showsResults") {
             // Some editors show only one line of a message.
             let file = text
@@ -208,6 +214,7 @@ impl LanguageServer {
                 }
             }
         }
+
         self.respond(id, Ok(json!({ "title": title, "text": text, "ok": ok })));
     }
 }

@@ -127,6 +127,7 @@ impl LanguageServer {
         let Some(project) = self.projects.get_mut(key) else {
             return;
         };
+
         let mut text = project.analysis.text(path).unwrap_or_default();
         for change in content_changes {
             text = match change.range {
@@ -143,6 +144,7 @@ impl LanguageServer {
                 None => change.text.into(),
             };
         }
+
         project.analysis.set_text(path, text);
         project
             .open
@@ -226,12 +228,14 @@ impl LanguageServer {
             else {
                 continue;
             };
+
             project.is_checking = true;
             let (key, events, now) = (key.clone(), self.events.clone(), self.host.now);
             self.pool.spawn(move || {
                 drop(events.send(ServerEvent::Checked(key, run(check, now).map(Box::new))))
             });
         }
+
         self.projects
             .values()
             .filter(|project| !project.is_checking)
@@ -245,12 +249,14 @@ impl LanguageServer {
             return;
         };
         project.is_checking = false;
+
         let result = finished.ok_or(BUG.to_owned()).and_then(|finished| {
             project
                 .analysis
                 .finish(finished)
                 .map_err(|error| explained(&error))
         });
+
         match result {
             Ok(paths) => {
                 project.failure = None;

@@ -94,6 +94,7 @@ impl LanguageServer {
         let is_selected = |range: Range| {
             range.start.line <= params.range.end.line && params.range.start.line <= range.end.line
         };
+
         let mut actions = Vec::new();
         for found in project.analysis.diagnostics(&path) {
             if !is_selected(lines.range(found.place.text_range().unwrap_or_default())) {
@@ -121,6 +122,7 @@ impl LanguageServer {
                 });
             }
         }
+
         actions.extend(fixed.map(|text| CodeAction {
             title: "Apply all safe fixes in this file".to_owned(),
             kind: Some(CodeActionKind::new(FIX_ALL)),
@@ -130,6 +132,7 @@ impl LanguageServer {
             )]))),
             ..CodeAction::default()
         }));
+
         // Some editors do not show code lenses.
         if self.client_lacks("/capabilities/textDocument/codeLens") {
             let commands = commands::lenses(project, &path, uri)
@@ -142,6 +145,7 @@ impl LanguageServer {
                 ..CodeAction::default()
             }));
         }
+
         if let Some(wanted) = &params.context.only {
             let is_wanted = |kind: &CodeActionKind| {
                 wanted
@@ -150,6 +154,7 @@ impl LanguageServer {
             };
             actions.retain(|action| action.kind.as_ref().is_some_and(is_wanted));
         }
+
         Some(actions)
     }
 }

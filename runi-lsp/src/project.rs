@@ -98,11 +98,13 @@ impl EditorProject {
                 diagnostics,
                 self.open.get(&path).map(|(_, version)| *version),
             );
+
             if self.published.get(&path) != Some(&params) {
                 self.published.insert(path, params.clone());
                 news.push(params);
             }
         }
+
         news
     }
 
@@ -123,6 +125,7 @@ impl EditorProject {
             message.push('\n');
             message.push_str(&line);
         }
+
         let related = found.labels.iter().filter_map(|label| {
             let location = self
                 .locations(&[(

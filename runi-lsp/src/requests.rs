@@ -25,6 +25,7 @@ impl LanguageServer {
     pub(crate) fn hover(&self, at: &TextDocumentPositionParams) -> Option<Hover> {
         let (project, path, offset) = self.cursor(at)?;
         let hover = project.analysis.hover(&path, offset, self.host.functions)?;
+
         let fence = "`".repeat(
             hover
                 .code
@@ -42,6 +43,7 @@ impl LanguageServer {
         };
         let mut parts = vec![format!("{fence}{language}\n{}\n{fence}", hover.code)];
         parts.extend(hover.notes.iter().map(|note| markdown(note)));
+
         let contents = HoverContents::Markup(MarkupContent {
             kind: MarkupKind::Markdown,
             value: parts.join("\n\n"),
@@ -63,6 +65,7 @@ impl LanguageServer {
         let range = project.lines(&path).range(found.range);
         let has_columns = self
             .client_has("/capabilities/textDocument/completion/completionItem/labelDetailsSupport");
+
         let item = |(
             index,
             Completion {
@@ -88,6 +91,7 @@ impl LanguageServer {
             label: text,
             ..CompletionItem::default()
         };
+
         Some(found.items.into_iter().enumerate().map(item).collect())
     }
 

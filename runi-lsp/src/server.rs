@@ -96,6 +96,7 @@ fn answer_messages(
         read.chain([ServerEvent::EndOfInput])
             .all(|event| sender.send(event).is_ok())
     })?;
+
     let pool = thread_pool(&host)?;
     let mut server = LanguageServer {
         host,
@@ -109,6 +110,7 @@ fn answer_messages(
         outbox: Vec::new(),
         asked: 0,
     };
+
     loop {
         let event = match receiver.try_recv() {
             Ok(event) => Some(event),
@@ -119,6 +121,7 @@ fn answer_messages(
                 server.wait(&receiver)
             }
         };
+
         match event {
             Some(ServerEvent::EndOfInput) => break,
             Some(ServerEvent::Message(Message::Notification(notification)))
@@ -139,8 +142,10 @@ fn answer_messages(
             Some(ServerEvent::Ran(id, outcome)) => server.finish_command(id, outcome),
             Some(ServerEvent::Message(Message::Response(_))) | None => {}
         }
+
         server.write(&mut output)?;
     }
+
     Ok(server.phase == LifecyclePhase::ShutDown)
 }
 
@@ -258,6 +263,7 @@ impl LanguageServer {
             }
             (LifecyclePhase::Serving, method) => server.answer(method, params).map(Some),
         });
+
         let result = result.unwrap_or_else(|| {
             // The panic may have left half of a change, which a whole check replaces.
             self.disk_changed(Duration::ZERO);
@@ -304,6 +310,7 @@ impl LanguageServer {
         if self.phase != LifecyclePhase::Serving {
             return;
         }
+
         let result = self.guarded(|server| {
             match method.as_str() {
                 "initialized" => server.initialized(),
@@ -324,6 +331,7 @@ impl LanguageServer {
             }
             Ok(())
         });
+
         if let Some(Err(RequestFailure(_, reason))) = result {
             self.notify(
                 "window/logMessage",
@@ -342,6 +350,7 @@ impl LanguageServer {
                 json!({ "registrations": [registration] }),
             );
         }
+
         let folders = self
             .client
             .get("workspaceFolders")

@@ -20,6 +20,7 @@ pub(crate) fn read(input: &mut impl BufRead) -> Option<Result<Message, Value>> {
             "the message is larger than 64 MiB",
         )));
     }
+
     let mut body = Vec::new();
     input.by_ref().take(length).read_to_end(&mut body).ok()?;
     Some(

@@ -61,6 +61,7 @@ pub(crate) fn ancestors(pipeline: &Pipeline, id: NodeId) -> BTreeSet<usize> {
             NodeKind::Rows(rows) => open.push(rows.input),
             NodeKind::Query(query) => open.extend(query.views.iter().map(|(_, id)| *id)),
         }
+
         // A row is only valid if the source that it refers to has its key.
         for reference in source_contract(node)
             .into_iter()
@@ -80,6 +81,7 @@ pub(crate) fn ancestors(pipeline: &Pipeline, id: NodeId) -> BTreeSet<usize> {
             );
         }
     }
+
     found
 }
 
@@ -103,6 +105,7 @@ impl Catalog {
             plugins,
             ..Self::new(pipelines, options)
         };
+
         let (mut readers, mut outputs) = (Vec::new(), Vec::new());
         for pipeline in &catalog.pipelines {
             for (at, sink) in pipeline.sinks.iter().enumerate() {
@@ -127,6 +130,7 @@ impl Catalog {
                 });
             }
         }
+
         catalog.pipelines.extend(readers);
         catalog.add(outputs);
         catalog
@@ -155,6 +159,7 @@ impl Catalog {
                 has_borrowed_labels = true;
             }
         }
+
         Self {
             has_borrowed_labels,
             ..Self::new(pipelines, options)
@@ -191,6 +196,7 @@ impl Catalog {
                 ));
             }
         }
+
         let mut catalog = Self {
             pipelines,
             tables: BTreeMap::new(),
@@ -219,6 +225,7 @@ impl Catalog {
                 ambiguous.insert(name.clone());
             }
         }
+
         let mut names = Vec::new();
         for (name, slug, entry) in found {
             let mut name = if ambiguous.contains(&name) {
@@ -236,6 +243,7 @@ impl Catalog {
             self.tables.entry(name.clone()).or_insert(entry);
             names.push((slug, name));
         }
+
         names
     }
 }
@@ -287,6 +295,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
         pii: Some(HIDDEN.to_owned()),
         ..Sensitivity::default()
     };
+
     if sink.route == Route::Invalid {
         for field in runi_engine::quarantine::schema().fields() {
             let ty = match field.data_type() {
@@ -307,6 +316,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
             });
         }
     }
+
     let is_labeled = |name: &String| {
         pipeline
             .nodes
@@ -332,6 +342,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
             ..Field::new(&column.name, column.ty.clone())
         });
     }
+
     let (schema, sensitive) = (contract.schema(), contract.sensitive_fields());
     let bound = Arc::new(ContractBinding {
         hash: contract.hash(),
@@ -344,6 +355,7 @@ fn output(pipeline: &Pipeline, sink: &SinkNode) -> Node {
         since: None,
         previous: false,
     };
+
     Node {
         id: NodeId(0),
         name: identifier(&format!("out_{}", sink.name)),

@@ -182,6 +182,7 @@ impl StepChain {
     /// The plan of a step, and what it really reads.
     fn compile(&self, name: &str) -> Result<(ChainPlan, Vec<String>), Error> {
         let (tables, steps) = self.leading_to(name);
+
         let mut feature = "Feature: Session\n\nScenario: Session\n".to_owned();
         let mut contracts = Vec::new();
         for (at, (name, entry)) in tables.iter().enumerate() {
@@ -206,6 +207,7 @@ impl StepChain {
                 ..Contract::new("None")
             });
         }
+
         feature.extend(steps.iter().map(|step| step.text()));
         let contracts = write::file(&contracts).map_err(|error| Error::new(error.to_string()))?;
         let manifest = format!(
@@ -225,6 +227,7 @@ impl StepChain {
             .into_iter()
             .map(|(path, text)| (path.to_owned(), text.as_bytes()));
         let files = files.chain(self.catalog.plugins.iter().flat_map(Installed::files));
+
         let mut workspace = Workspace::with_tree(Arc::new(MemoryTree::new(files)), None)?;
         workspace.check(engine)?;
         if let Some(error) = workspace.found().find(|found| found.is_error()) {
@@ -237,6 +240,7 @@ impl StepChain {
                 },
             ));
         }
+
         let only_sql = || Error::new("a line can contain SQL, but no tags");
         if workspace
             .scenarios()
@@ -244,12 +248,14 @@ impl StepChain {
         {
             return Err(only_sql());
         }
+
         let compiled = workspace
             .pipelines(&*engine(), &[])
             .ok()
             .and_then(|mut pipelines| pipelines.pop())
             .ok_or_else(only_sql)?;
         let last = compiled.nodes.last().ok_or_else(only_sql)?;
+
         let (mut graft, mut ids) = (PipelineMerger::default(), BTreeMap::new());
         for node in ancestors(&compiled, last.id)
             .into_iter()
@@ -264,6 +270,7 @@ impl StepChain {
             };
             ids.insert(node.id, id);
         }
+
         let NodeKind::Query(query) = &last.kind else {
             return Err(only_sql());
         };
@@ -372,6 +379,7 @@ impl PipelineMerger {
         let Some(pipeline) = catalog.pipelines.get(entry.pipeline) else {
             return entry.node.id;
         };
+
         let id = self.with_ancestors(entry.pipeline, pipeline, entry.node.id);
         let mut schema = entry.node.schema.clone();
         if schema
@@ -381,6 +389,7 @@ impl PipelineMerger {
         {
             return id;
         }
+
         let mut items = Vec::new();
         for column in &mut schema.columns {
             let name = quote_name(&column.name);
@@ -391,6 +400,7 @@ impl PipelineMerger {
                 column.ty = DataType::String;
             }
         }
+
         let query = QueryNode {
             sql: format!("select {} from input", items.join(", ")),
             uses: None,

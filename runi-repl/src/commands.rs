@@ -81,6 +81,7 @@ impl Session {
         let (name, argument) = line
             .split_once(char::is_whitespace)
             .map_or((line, ""), |(name, argument)| (name, argument.trim()));
+
         match name {
             "help" => Ok(Output::Text(help()).into()),
             "quit" | "q" => Ok(Output::Quit.into()),
@@ -165,6 +166,7 @@ impl Session {
                     scenario.unwrap_or_default(),
                 ]
             });
+
         list(
             ["table", "kind", "scenario"],
             tables.chain(
@@ -205,6 +207,7 @@ impl Session {
             }
             (name, _) => (runi_model::name::slug(name), 0),
         };
+
         let unknown =
             || Error::unknown("scenario", &slug, slugs(), "`:tables` shows all scenarios");
         let names = catalog.scenarios.get(&slug).ok_or_else(unknown)?;
@@ -212,6 +215,7 @@ impl Session {
             .get(at)
             .and_then(|name| catalog.tables.get_key_value(name))
             .ok_or_else(unknown)?;
+
         let select = SelectBuilder::of(name);
         let plan = self.chain.plan(&select)?;
         let (found, record) = rows::find(
@@ -223,6 +227,7 @@ impl Session {
             &catalog.options,
             stop,
         )?;
+
         let mut note = format!(
             "step {} of {}: the {} `{name}`",
             at + 1,
@@ -241,6 +246,7 @@ impl Session {
                 " reads {read}; {passed} passed, {filtered} filtered, {invalid} invalid"
             );
         }
+
         let mut reply = self.reply(found.rows, &record);
         reply.notes.retain(|note| !matches!(note, Note::Warning(_)));
         reply.notes.push(Note::Info(note));
@@ -255,6 +261,7 @@ impl Session {
                 "`{slug}` has finished; nothing was written"
             ))),
         }
+
         self.current = Some((select, CatalogColumns::of(&plan.node)));
         Ok(reply)
     }

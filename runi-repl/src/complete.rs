@@ -52,6 +52,7 @@ impl Session {
         let is_command = typed.trim_start().starts_with(':');
         let before = typed.trim_end_matches(|c| is_word(c) || (is_command && c == '-'));
         let word = typed.get(before.len()..).unwrap_or_default().to_lowercase();
+
         let mut found = match before.trim() {
             ":" => COMMANDS
                 .iter()
@@ -70,6 +71,7 @@ impl Session {
                 .after(named(&lex(before)).1, &lex(line))
                 .unwrap_or_default(),
         };
+
         // A name from a file must not send commands to the terminal.
         found.retain(|found| {
             found
@@ -79,6 +81,7 @@ impl Session {
                 .starts_with(&word)
                 && harmless(&found.text) == found.text
         });
+
         found.sort();
         found.dedup_by(|a, b| a.text == b.text);
         (before.len(), found)
@@ -105,6 +108,7 @@ impl Session {
         let operations = OPERATIONS
             .iter()
             .map(|(name, _)| candidate(*name, "operation"));
+
         let Some(last) = part.last() else {
             return Some(
                 operations
@@ -119,6 +123,7 @@ impl Session {
         if ["from", "join", "left"].iter().any(|word| last.is(word)) {
             return Some(self.table_names());
         }
+
         let columns_of = |token: &Token<'_>| match token.name()? {
             name if name == "_" => self.current.as_ref().map(|(_, columns)| columns.clone()),
             name => Some(
@@ -142,9 +147,11 @@ impl Session {
         {
             return Some(of_columns(&columns));
         }
+
         if pipe.is_none() && is_sql(part) {
             return Some(of_tables(all));
         }
+
         let mut session = self.clone();
         let select = session.lower(earlier).ok()?;
         let is_aggregate =
@@ -157,6 +164,7 @@ impl Session {
         } else {
             session.chain.open(select.clone()).ok()?.1
         };
+
         let is_at_cursor = |start: &usize| {
             paths::parse(part, *start).is_some_and(|(_, length)| start + length == part.len())
         };
@@ -172,6 +180,7 @@ impl Session {
             };
             return Some([of_columns(&scope.columns), others].concat());
         };
+
         if parts.is_empty() && !scope.is_value {
             return Some(of_columns(&scope.columns));
         }
@@ -186,6 +195,7 @@ impl Session {
                 }
             })
             .collect();
+
         let DataType::Struct(fields) = scope.resolve(&parts).ok()?.ty else {
             return None;
         };

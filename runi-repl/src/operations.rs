@@ -43,6 +43,7 @@ pub(crate) fn table(
             .contains_key(name)
             .then(|| SelectBuilder::of(name))
     });
+
     found.ok_or_else(|| {
         Error::unknown(
             "table",
@@ -85,6 +86,7 @@ fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, E
             }
             value => (None, value),
         };
+
         let found = match (value, paths::parse(value, 0)) {
             (_, Some((parts, length))) if length == value.len() => scope.resolve(&parts)?.item,
             ([column], _)
@@ -115,6 +117,7 @@ fn items(scope: &PathScope, tokens: &[Token<'_>]) -> Result<Vec<ResultColumn>, E
             sql: found.sql,
         })
     };
+
     split(tokens, ",").into_iter().map(item).collect()
 }
 
@@ -147,6 +150,7 @@ impl StepChain {
             return Err(Error::new("an operation is missing after `|`")
                 .help("`:help` lists the operations"));
         };
+
         match (paths::parse(tokens, 0), rest) {
             (Some((parts, length)), _) if length == tokens.len() => {
                 return self.follow(select, &parts);
@@ -166,6 +170,7 @@ impl StepChain {
             }
             _ => {}
         }
+
         let Some((operation, example)) = OPERATIONS.iter().find(|(name, _)| first.is(name)) else {
             return Err(Error::unknown(
                 "operation",
@@ -179,6 +184,7 @@ impl StepChain {
                 .at(first.text)
                 .help(format!("an example is `{example}`"))
         };
+
         match (*operation, rest) {
             ("keys" | "length", []) => self.measure(select, operation),
             ("count", []) => self.aggregate(select, keys, None),
@@ -262,6 +268,7 @@ impl StepChain {
         let (select, scope) = self.open(select)?;
         let given = items(&scope, tokens)?;
         let mut all: Vec<ResultColumn> = scope.columns.names().map(ResultColumn::column).collect();
+
         match operation {
             "group_by" => {
                 let names: Vec<String> = given.iter().map(|key| key.name.clone()).collect();
@@ -342,6 +349,7 @@ impl StepChain {
             }
             _ => all = given,
         }
+
         self.project(select, &all)
     }
 
@@ -359,6 +367,7 @@ impl StepChain {
                 ..self.open(select)?.0
             },
         };
+
         let scope = PathScope {
             columns: self.columns(&select.from),
             is_value: select.is_value,
@@ -376,6 +385,7 @@ impl StepChain {
                 .collect::<Vec<_>>()
                 .join(", "),
         );
+
         Ok(SelectBuilder {
             columns,
             is_changed: true,
@@ -396,6 +406,7 @@ impl StepChain {
         } else {
             self.open(select)?.0
         };
+
         let scope = PathScope {
             columns: self.columns(&select.from),
             is_value: select.is_value,
@@ -411,6 +422,7 @@ impl StepChain {
             .map(key)
             .collect::<Result<Vec<_>, Error>>()?
             .join(", ");
+
         let read = || {
             scope
                 .columns
@@ -439,6 +451,7 @@ impl StepChain {
         else {
             return Ok(None);
         };
+
         let (kind, head) = match head {
             [kind, rest @ ..] if kind.is("left") && !rest.is_empty() => ("left join", rest),
             head => ("join", head),
@@ -451,12 +464,14 @@ impl StepChain {
         let Some((name, alias)) = name.zip(alias).filter(|_| !condition.is_empty()) else {
             return Ok(None);
         };
+
         let other = table(self, names, &name)?.from;
         let left = self.close(&select, None)?;
         if left.alias == alias {
             return Err(Error::new(format!("both sides of the join are `{alias}`"))
                 .help(format!("write `join {name} as other on …`")));
         }
+
         let (scope, right) = (
             PathScope {
                 columns: self.columns(&left.from),
@@ -487,6 +502,7 @@ impl StepChain {
         } else {
             equal.join(" and ")
         };
+
         let mut columns = vec![format!("{l}.*")];
         for name in right
             .names()
@@ -502,6 +518,7 @@ impl StepChain {
                 renamed.unwrap_or_default()
             ));
         }
+
         let table = if other == alias {
             r
         } else {

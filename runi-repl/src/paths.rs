@@ -27,6 +27,7 @@ pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<PathSegme
     let is_decimal = tokens
         .get(start + 1)
         .is_some_and(|next| next.kind == Kind::Number && dot.touches(next));
+
     // In `trades.price`, the dot belongs to SQL.
     if is_decimal
         || before
@@ -34,6 +35,7 @@ pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<PathSegme
     {
         return None;
     }
+
     let (mut parts, mut at) = (Vec::new(), start);
     loop {
         let rest = tokens.get(at..).unwrap_or_default();
@@ -45,6 +47,7 @@ pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<PathSegme
         {
             break;
         }
+
         let (part, length) = match rest {
             [dot, key, ..] if dot.is(".") && dot.touches(key) && key.name().is_some() => {
                 (key.name().map(PathSegment::Key), 2)
@@ -69,6 +72,7 @@ pub(crate) fn parse(tokens: &[Token<'_>], start: usize) -> Option<(Vec<PathSegme
         parts.extend(part);
         at += length;
     }
+
     Some((parts, at - start))
 }
 
@@ -106,6 +110,7 @@ impl PathValue {
             text: format!("({sql} ->> {path})"),
             ..Self::new(format!("({sql} -> {path})"), name, ty)
         };
+
         Ok(match (ty, part) {
             (DataType::Struct(fields), PathSegment::Key(key)) => {
                 let unknown = || {
@@ -175,6 +180,7 @@ impl PathScope {
             .all
             .first()
             .filter(|column| self.is_value && (is_nested(&column.ty) || parts.is_empty()));
+
         let (column, rest) = match (value, parts) {
             (Some(column), _) => (column, parts),
             (None, [PathSegment::Key(key), rest @ ..]) => (
@@ -190,6 +196,7 @@ impl PathScope {
                 );
             }
         };
+
         rest.iter().try_fold(
             PathValue::new(readable_name(&column.name), &column.name, &column.ty),
             |value, part| value.enter(part),
@@ -211,6 +218,7 @@ impl PathScope {
                     length,
                 )));
             }
+
             Ok(match tokens.get(at..).unwrap_or_default() {
                 [sign, null, ..] if sign.is("==") && null.is("null") => {
                     Some((" is null".to_owned(), 2))
@@ -284,6 +292,7 @@ impl StepChain {
             let (open, scope) = self.open(select)?;
             let value = scope.resolve(before)?;
             parts = after.get(1..).unwrap_or_default();
+
             let ResultColumn { sql, name } = value.item.clone();
             let (items, ty) = match (&value.ty, each) {
                 (DataType::List(item), Some(_)) => (format!("unnest({sql})"), item.as_ref()),
@@ -301,6 +310,7 @@ impl StepChain {
                 }
                 (_, None) => return self.spread(open, &value),
             };
+
             let order = if open.order == SelectOrder::None {
                 SelectOrder::None
             } else {
@@ -318,6 +328,7 @@ impl StepChain {
                 return self.spread(open, &scope.resolve(&[])?);
             }
         }
+
         Ok(select)
     }
 
@@ -372,6 +383,7 @@ impl StepChain {
                 .at(name)
                 .help(help)
         })?;
+
         let sql = &value.item.sql;
         let sql = match (name, &value.ty) {
             ("keys", DataType::Json) => format!("json_keys({sql})"),
@@ -385,6 +397,7 @@ impl StepChain {
             (_, DataType::Map(..)) => format!("cardinality({sql})"),
             _ => format!("length({sql})"),
         };
+
         Ok(SelectBuilder {
             is_value: true,
             ..self.project(

@@ -88,6 +88,7 @@ pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
                 .collect(),
         );
     }
+
     let mut widths: Vec<usize> = columns
         .iter()
         .map(|cells| cells.iter().map(|cell| cell.width()).max().unwrap_or(0))
@@ -111,6 +112,7 @@ pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
         let fits = |widths: &[usize]| {
             widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1) <= width
         };
+
         let narrow = capped(&widths, 0);
         widths.truncate(
             (1..=narrow.len())
@@ -124,6 +126,7 @@ pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
             .unwrap_or(0);
         widths = capped(&widths, cap);
     }
+
     let line = |row: usize| {
         let mut line = String::new();
         for (at, (cells, width)) in columns.iter().zip(&widths).enumerate() {
@@ -138,6 +141,7 @@ pub fn table(rows: &PreviewRows, width: Option<usize>) -> (Vec<String>, usize) {
         }
         line.trim_end().to_owned()
     };
+
     (
         (0..columns.first().map_or(0, Vec::len)).map(line).collect(),
         columns.len() - widths.len(),
@@ -155,6 +159,7 @@ pub fn record(rows: &PreviewRows, width: Option<usize>) -> Vec<String> {
         .map(|name| cut(&harmless(name), width / 2))
         .collect();
     let indent = names.iter().map(|name| name.width()).max().unwrap_or(0) + GAP.len();
+
     let mut lines = Vec::new();
     for (at, (name, value)) in names
         .iter()
@@ -172,5 +177,6 @@ pub fn record(rows: &PreviewRows, width: Option<usize>) -> Vec<String> {
             (label, rest) = ("", after);
         }
     }
+
     lines
 }

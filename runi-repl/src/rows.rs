@@ -80,6 +80,7 @@ pub(crate) fn find(
         Some(limit),
         location,
     );
+
     let collector = RowCollector {
         wanted,
         found: Arc::default(),
@@ -98,6 +99,7 @@ pub(crate) fn find(
         claims: Default::default(),
         ..options.clone()
     };
+
     let (sender, receiver) = channel();
     let thread = std::thread::Builder::new()
         .name("query".to_owned())
@@ -105,6 +107,7 @@ pub(crate) fn find(
     thread
         .spawn(move || sender.send(run(&pipeline, &options)).is_ok())
         .map_err(EngineError::io("start", "a thread"))?;
+
     let outcome = loop {
         match receiver.recv_timeout(Duration::from_millis(10)) {
             Ok(outcome) => break outcome,
@@ -124,12 +127,14 @@ pub(crate) fn find(
             Err(RecvTimeoutError::Timeout) => {}
         }
     };
+
     let mut found = std::mem::take(&mut *collector.found());
     match outcome.error {
         Some(EngineError::Interrupted) if found.is_done => {}
         Some(error) => return Err(error.into()),
         None => {}
     }
+
     let columns = &plan.node.schema.columns;
     found.rows.table.columns = columns.iter().map(|column| column.name.clone()).collect();
     found.rows.types = columns.iter().map(|Column { ty, .. }| ty.clone()).collect();
@@ -174,6 +179,7 @@ impl Sink for RowCollector {
                 message,
             },
         )?;
+
         let mut found = self.found();
         found.count += table.rows.len();
         match self.wanted {
@@ -198,6 +204,7 @@ impl Sink for RowCollector {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -81,6 +81,7 @@ impl SelectBuilder {
             };
             clauses.push(format!("from {}{alias}", readable_name(&self.from)));
             clauses.extend(self.join.clone());
+
             match self.filters.as_slice() {
                 [] => {}
                 [filter] => clauses.push(format!("where {filter}")),
@@ -93,6 +94,7 @@ impl SelectBuilder {
                 clauses.push(format!("order by {keys}"));
             }
         }
+
         clauses.extend(self.limit.map(|limit| format!("limit {limit}")));
         clauses.join("\n")
     }

@@ -141,6 +141,7 @@ impl Session {
             flag: stop,
             deadline: None,
         };
+
         // People know these words from other shells.
         let word = match line.trim() {
             word if self.names.contains_key(word)
@@ -152,6 +153,7 @@ impl Session {
             "help" => Some("help"),
             _ => None,
         };
+
         let reply = match word.or(line.trim().strip_prefix(':')) {
             Some(command) => next.command(command, host, stop)?,
             None => next.query(line, stop)?,
@@ -201,6 +203,7 @@ impl Session {
         let hidden: Vec<&String> = of_tables
             .chain(own.flat_map(|columns| &columns.sensitive))
             .collect();
+
         let names_one = |tokens: &[Token<'_>]| {
             tokens.iter().filter_map(Token::name).any(|name| {
                 hidden
@@ -208,6 +211,7 @@ impl Session {
                     .any(|hidden| hidden.eq_ignore_ascii_case(&name))
             })
         };
+
         let tokens = tokens::lex(line);
         let is_in_value = self
             .current
@@ -222,6 +226,7 @@ impl Session {
                     )
                 })
         };
+
         (has_failed && !hidden.is_empty())
             || ((is_in_value || names_one(&tokens)) && split(&tokens, "|").iter().any(has_literal))
     }
@@ -231,11 +236,13 @@ impl Session {
         if tokens.is_empty() {
             return Ok(ReplReply::default());
         }
+
         let (name, tokens) = named(&tokens);
         if tokens.is_empty() {
             return Err(Error::new("a table or a query is missing after `=`")
                 .help("write `NAME = _` for the last result"));
         }
+
         let mut select = self.lower(tokens)?;
         if let Some(name) = name {
             if !name.starts_with(char::is_alphabetic)
@@ -259,6 +266,7 @@ impl Session {
             self.current = Some((named.clone(), self.chain.columns(&named.from)));
             return Ok(reply);
         }
+
         // A bare table that was sorted before shows its rows in this order.
         select.is_changed |= matches!(select.order, SelectOrder::By(..));
         self.show(select, stop)
@@ -317,12 +325,14 @@ impl Session {
         let (first, rest) = parts
             .split_first()
             .map_or((tokens, &[][..]), |(first, rest)| (*first, rest));
+
         let is_table = |name: &String| {
             self.names.contains_key(name) || self.chain.catalog.tables.contains_key(name)
         };
         let is_operation = |token: &Token<'_>| {
             token.kind == Kind::Sign || OPERATIONS.iter().any(|(name, _)| token.is(name))
         };
+
         let (select, operations) = match first {
             [] => (self.current()?.0.clone(), rest),
             [previous] if previous.is("_") => (self.current()?.0.clone(), rest),
@@ -344,6 +354,7 @@ impl Session {
             }
             _ => (self.current()?.0.clone(), parts.as_slice()),
         };
+
         operations.iter().try_fold(select, |select, operation| {
             self.chain.apply(select, operation, &self.names)
         })
@@ -357,6 +368,7 @@ impl Session {
             }
             query => (query, None),
         };
+
         let mut steps: BTreeMap<String, String> = BTreeMap::new();
         for name in tokens.iter().filter_map(Token::name) {
             if name == "_" && !steps.contains_key("_") {
@@ -366,6 +378,7 @@ impl Session {
                 steps.insert(name, found.from);
             }
         }
+
         for pair in tokens.windows(2) {
             // The compiler only knows the tables that the line names, so it could not suggest another one.
             if let [word, name] = pair
@@ -386,12 +399,14 @@ impl Session {
                 table(&self.chain, &self.names, &name)?;
             }
         }
+
         let previous = steps.get("_").map(|step| (readable_name(step), 1));
         let mut sql = join(tokens, |at| {
             Ok(previous
                 .clone()
                 .filter(|_| tokens.get(at).is_some_and(|token| token.is("_"))))
         })?;
+
         // A name that was given twice has a step with another name.
         let renamed = steps
             .iter()
@@ -415,6 +430,7 @@ impl Session {
                 own.map_or_else(|| format!(" {sql}"), |own| format!(",{own}"))
             );
         }
+
         let end = ["limit", "offset", "fetch"]
             .iter()
             .filter_map(|word| find(tokens, word).next())
@@ -431,6 +447,7 @@ impl Session {
             }
             None => SelectOrder::None,
         };
+
         let others = steps.into_values().collect();
         let select = SelectBuilder {
             typed: Some(sql),
@@ -441,6 +458,7 @@ impl Session {
             is_changed: true,
             ..SelectBuilder::default()
         };
+
         // `take` cannot add a second limit.
         if end.is_some() {
             self.chain.close(&select, None)

@@ -65,6 +65,7 @@ fn contract_draft(
 ) -> Option<DraftItemDiff> {
     let item = ChangedItem::contract(name);
     let contracts = [before, after].map(|parsed| parsed.contracts.get(name).cloned());
+
     let (status, changes) = match &contracts {
         [Some(old), Some(new)] => {
             let (old, new) = (
@@ -90,6 +91,7 @@ fn contract_draft(
         }
         _ => return None,
     };
+
     let paths = contracts
         .each_ref()
         .map(|contract| Some(Arc::clone(&contract.as_ref()?.path)));
@@ -131,6 +133,7 @@ pub(super) fn features(
     let old = FeatureSet::from_files(&feature_files(before), &plans.before);
     let new = FeatureSet::from_files(&feature_files(after), &plans.after);
     let (old_paths, new_paths) = (paths_by_item(before), paths_by_item(after));
+
     let mut drafts: BTreeMap<ChangedItem, DraftItemDiff> = BTreeMap::new();
     for change in feature::compare(&old, &new, engine) {
         let item = change.item.clone();
@@ -147,6 +150,7 @@ pub(super) fn features(
         if may_exist {
             continue;
         }
+
         let draft = drafts.entry(item.clone()).or_insert_with(|| {
             let accepted = accepts(after, &item)
                 .or_else(|| accepts(before, &item))
@@ -162,6 +166,7 @@ pub(super) fn features(
         });
         draft.changes.push(change);
     }
+
     drafts.into_values().collect()
 }
 
@@ -214,6 +219,7 @@ pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<DraftItemDiff> {
     if changes.is_empty() {
         return None;
     }
+
     for (texts, side) in [
         (&mut diff.sources_before, &pair.base),
         (&mut diff.sources_after, &pair.head),
@@ -236,6 +242,7 @@ pub(super) fn settings(pair: &Pair, diff: &mut Diff) -> Option<DraftItemDiff> {
             ))
         }));
     }
+
     let path: Arc<str> = manifest::FILE.into();
     let paths = [Some(Arc::clone(&path)), Some(path)];
     let accepted = policy::accepts(pair);
@@ -262,6 +269,7 @@ pub(super) fn add_scenario_changes(drafts: &mut Vec<DraftItemDiff>, changes: &[S
             draft.changes.push(change.clone());
             continue;
         }
+
         let paths = files
             .each_ref()
             .map(|file| file.as_ref().map(|(path, _)| Arc::clone(path)));

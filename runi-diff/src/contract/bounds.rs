@@ -33,6 +33,7 @@ impl RangeBound {
                     _ if ty.is_integer() => 0,
                     _ => return Some(Self::new(value, exclusive)),
                 };
+
                 // The first value of the type that the bound allows.
                 let rounded = value.with_scale_round(
                     scale,
@@ -110,6 +111,7 @@ impl RangeLimits {
         let Some((low, high)) = type_bounds(ty) else {
             return self;
         };
+
         self.min = self.min.filter(|bound| {
             bound
                 .value
@@ -121,6 +123,7 @@ impl RangeLimits {
                 })
                 .is_gt()
         });
+
         self.max = self.max.filter(|bound| {
             bound
                 .value
@@ -252,11 +255,13 @@ fn utc_nanoseconds(text: &str) -> Option<i128> {
     let Some(rest) = text.get(11..).filter(|rest| !rest.is_empty()) else {
         return Some(day);
     };
+
     let rest = rest.strip_suffix('Z').unwrap_or(rest);
     let (time, offset) = match rest.rfind(['+', '-']) {
         Some(at) => (rest.get(..at)?, rest.get(at..)?),
         None => (rest, ""),
     };
+
     let shift = match offset.split_at_checked(1) {
         Some((sign, offset)) => {
             let (hours, minutes) = offset
@@ -273,6 +278,7 @@ fn utc_nanoseconds(text: &str) -> Option<i128> {
         }
         None => 0,
     };
+
     Some(day + time_of_day(time)? - shift * SECOND)
 }
 
@@ -316,6 +322,7 @@ mod tests {
                 && same("1e3", "1000")
                 && same("25e-1", "2.5")
         );
+
         // Two integers that are equal as 64-bit floats.
         let moved = moves(
             &ty,
@@ -323,6 +330,7 @@ mod tests {
             &range("9007199254740993", "", false),
         );
         assert_eq!(moved, (Some(BoundShift::Tighter), None));
+
         assert_eq!(compare_numbers("-2", "-10"), Some(Ordering::Greater));
         assert_eq!(compare_numbers("0.1", "0.09"), Some(Ordering::Greater));
         for invalid in ["x", "1_000", "1e999999999"] {
@@ -348,6 +356,7 @@ mod tests {
             ),
             (None, None)
         );
+
         let price = DataType::Decimal {
             precision: 4,
             scale: 2,
@@ -360,6 +369,7 @@ mod tests {
             ),
             (None, None)
         );
+
         assert_eq!(
             moves(
                 &DataType::Float64,
@@ -391,11 +401,13 @@ mod tests {
         assert!(same("2024-01-01", "2024-01-01 00:00:00.000"));
         assert!(same("2023-12-31T19:30:00-0430", "2024-01-01T00:00:00Z"));
         assert!(!same("2024-01-01T00:00:00Z", "2024-01-01T00:00:00.000001Z"));
+
         let days = range("2024-01-01", "2024-12-31", false);
         assert_eq!(
             RangeLimits::parse(Some(&days), &DataType::Date),
             RangeLimits::parse(Some(&days), &ty)
         );
+
         // Midnight in Paris is not midnight in UTC.
         let paris = DataType::Timestamp {
             unit: TimeUnit::Microsecond,

@@ -107,6 +107,7 @@ impl<'a> ConditionCache<'a> {
         if new_optional.is_empty() {
             return false;
         }
+
         let sql = self.sql(1, new);
         let engine = self.engine();
         let Ok(typed) = engine.expr(sql, &schema(new_contract, |name| name), &Vec::new()) else {
@@ -120,11 +121,13 @@ impl<'a> ConditionCache<'a> {
         {
             return false;
         }
+
         let form = |sql: &str| engine.canonical_expr(sql, &Schema::default(), &Vec::new());
         let with_nulls = replace_names(sql, |name| new_optional.contains(name).then_some("null"));
         let Some(result) = with_nulls.and_then(|sql| form(&sql)) else {
             return false;
         };
+
         ["true", "cast(null as boolean)", "null"]
             .into_iter()
             .filter_map(form)
@@ -154,6 +157,7 @@ impl<'a> ConditionCache<'a> {
                     self.renamed.get(name).unwrap_or(name)
                 }
             });
+
             let old_name = |name: &String| {
                 self.renamed
                     .iter()
@@ -167,6 +171,7 @@ impl<'a> ConditionCache<'a> {
                     name
                 }
             });
+
             let renamed = if is_old {
                 self.renamed.clone()
             } else {

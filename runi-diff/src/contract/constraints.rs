@@ -49,6 +49,7 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         in_key(cx.old.contract, &old.name),
         in_key(cx.new.contract, &new.name),
     );
+
     let kind = |field: &Field| {
         if field.is_required() {
             "required"
@@ -56,6 +57,7 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             "required as part of the key"
         }
     };
+
     // The strictest policy decides.
     let policy = |contract: &Contract, field: &Field, in_key: bool| {
         let policies = [
@@ -68,6 +70,7 @@ fn required(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             .map(|policy| policy.unwrap_or(contract.on_fail))
             .max()
     };
+
     match (
         old.is_required() || old_in_key,
         new.is_required() || new_in_key,
@@ -112,6 +115,7 @@ fn ranges(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             bounds
         }
     };
+
     range(
         cx,
         old,
@@ -120,6 +124,7 @@ fn ranges(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         [bounds(old), bounds(new)],
         [&old.rules.range, &new.rules.range],
     );
+
     let lengths = [&old.rules.length, &new.rules.length];
     if !old_values(old, new).is_some_and(|values| {
         values
@@ -178,6 +183,7 @@ fn range(
             .map_or_else(|| "unlimited".to_owned(), inequality)
     });
     let message = format!("the {tag} of `{}` is now {after}, was {before}", new.name);
+
     let comparable = match bounds {
         [Some(old), Some(new)] => Some((old, new)).filter(|(old, new)| old.is_comparable(new)),
         _ => None,
@@ -195,6 +201,7 @@ fn range(
         }
         return;
     };
+
     let (low, high) = old_bounds.moved(&new_bounds);
     let has = |direction: BoundShift| low == Some(direction) || high == Some(direction);
     let [old_policy, policy] = ranges.map(|range| range.as_ref().and_then(|range| range.on_fail));
@@ -232,6 +239,7 @@ fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     if before == after {
         return;
     }
+
     let message = format!(
         "the pattern of `{}` is now {}, was {}",
         new.name,
@@ -246,6 +254,7 @@ fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             .as_ref()
             .and_then(|(_, on_fail)| *on_fail)
     });
+
     if let (Some(values), Some(after)) = (old_values(old, new), after) {
         let old_values = values
             .iter()
@@ -258,6 +267,7 @@ fn pattern(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             return;
         }
     }
+
     let difference = pattern::compare(
         before.unwrap_or(pattern::ANYTHING),
         after.unwrap_or(pattern::ANYTHING),
@@ -319,6 +329,7 @@ fn format(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         code_or_unset(after),
         code_or_unset(before)
     );
+
     let rule = match (before, after) {
         (None, Some(_)) => &rules::C001,
         (Some(_), None) => &rules::C002,
@@ -333,6 +344,7 @@ fn format(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             .as_ref()
             .and_then(|(_, on_fail)| *on_fail)
     };
+
     let change = cx
         .report_tag(rule, old, new, "format", message)
         .question(question);

@@ -20,6 +20,7 @@ pub(super) fn compare<'a>(cx: &mut ContractComparison<'a>) {
     };
     let (in_old, in_new) = (by_name(old), by_name(new));
     let renamed_to: BTreeSet<&str> = cx.renamed.values().map(String::as_str).collect();
+
     let is_removed = |field: &&Field| {
         !in_new.contains_key(field.name.as_str()) && !cx.renamed.contains_key(&field.name)
     };
@@ -28,6 +29,7 @@ pub(super) fn compare<'a>(cx: &mut ContractComparison<'a>) {
     };
     let mut removed_fields: Vec<&Field> = old.fields.iter().filter(is_removed).collect();
     let mut added_fields: Vec<&Field> = new.fields.iter().filter(is_added).collect();
+
     replaced(cx, &mut removed_fields, &mut added_fields);
     for field in removed_fields {
         removed(cx, field);
@@ -35,6 +37,7 @@ pub(super) fn compare<'a>(cx: &mut ContractComparison<'a>) {
     for field in added_fields {
         added(cx, field);
     }
+
     for field in &old.fields {
         let new_name = cx.new_name(&field.name).to_owned();
         let Some(new_field) = in_new.get(new_name.as_str()) else {
@@ -45,6 +48,7 @@ pub(super) fn compare<'a>(cx: &mut ContractComparison<'a>) {
         }
         compare_field(cx, field, new_field);
     }
+
     let old_names: Vec<String> = old
         .fields
         .iter()
@@ -72,11 +76,13 @@ fn compare_field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             constraints::allows_unlisted_values(new, cx.new.contract),
         ],
     };
+
     types::compare(cx, &location, &old.ty, &new.ty);
     constraints::compare(cx, old, new);
     policies::field(cx, old, new);
     governance::field(cx, old, new);
     deprecation(cx, &new.name, &key, old.deprecated, new.deprecated);
+
     if old.description != new.description {
         let message = description_change(
             &format!("the description of `{}`", new.name),
@@ -114,6 +120,7 @@ fn removed(cx: &mut ContractComparison<'_>, field: &Field) {
     } else {
         &rules::F003
     };
+
     // Producers may continue to send the field, unless the contract rejects extra columns.
     let stops = cx.new.contract.drift.extra == OnFail::Fail;
     let why = if stops {
@@ -126,6 +133,7 @@ fn removed(cx: &mut ContractComparison<'_>, field: &Field) {
     } else {
         Breaking
     };
+
     cx.report(
         rule,
         &field.name,
@@ -149,6 +157,7 @@ fn added(cx: &mut ContractComparison<'_>, field: &Field) {
             .at(Some("@reserved"), Some(&key));
         return;
     }
+
     if let Some(alias) = old
         .renamed
         .iter()
@@ -165,6 +174,7 @@ fn added(cx: &mut ContractComparison<'_>, field: &Field) {
             .columns([&alias.to]);
         return;
     }
+
     let (rule, message) = match (field.is_required(), &field.default) {
         (true, None) => (
             &rules::F002,
@@ -185,6 +195,7 @@ fn added(cx: &mut ContractComparison<'_>, field: &Field) {
             format!("`{}` was added: {}", field.name, describe(field)),
         ),
     };
+
     // Sources without the field continue to work, and no source can have it already, with values that do not fit.
     let is_harmless = !field.is_required()
         && cx.new.contract.drift.missing != OnFail::Fail
@@ -221,6 +232,7 @@ fn renamed(cx: &mut ContractComparison<'_>, from: &str, to: &str) {
 fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &mut Vec<&Field>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let (old_slots, new_slots) = slots(old, new);
+
     // Aliases and reserved names are not free for another field.
     let used: BTreeSet<&String> = old
         .reserved
@@ -236,6 +248,7 @@ fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &
                 .push(field);
         }
     }
+
     // A reserved name means that the field was removed on purpose.
     let reserved: BTreeSet<&String> = new.reserved.iter().collect();
     let mut taken: BTreeSet<&str> = BTreeSet::new();
@@ -248,6 +261,7 @@ fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &
         let Some([other]) = successor.as_deref() else {
             return true;
         };
+
         taken.insert(&other.name);
         let message = format!(
             "`{}` was replaced by `{}`, which has the same type and rules ({})",
@@ -263,6 +277,7 @@ fn replaced(cx: &mut ContractComparison<'_>, removed: &mut Vec<&Field>, added: &
             .columns([&field.name]);
         false
     });
+
     added.retain(|field| !taken.contains(field.name.as_str()));
 }
 
@@ -275,12 +290,14 @@ fn slots<'c>(
     let names = |contract: &'c Contract| contract.fields.iter().map(|field| field.name.as_str());
     let (in_old, in_new): (BTreeSet<&str>, BTreeSet<&str>) =
         (names(old).collect(), names(new).collect());
+
     let common_in_old = names(old).filter(|name| in_new.contains(name));
     let common_in_new = names(new).filter(|name| in_old.contains(name));
     let unmoved = common_in_old
         .zip(common_in_new)
         .take_while(|(a, b)| a == b)
         .count();
+
     let slots = |contract: &'c Contract, other: &BTreeSet<&str>| {
         let mut above = 0;
         let slot = |name: &'c str| {
@@ -293,6 +310,7 @@ fn slots<'c>(
             .filter(|(_, above)| *above <= unmoved)
             .collect()
     };
+
     (slots(old, &in_new), slots(new, &in_old))
 }
 
@@ -318,6 +336,7 @@ pub(super) fn reordered(old: &[String], new: &[String]) -> Option<String> {
     if before == after {
         return None;
     }
+
     // Leave out the common start and end.
     let start = before
         .iter()
@@ -330,6 +349,7 @@ pub(super) fn reordered(old: &[String], new: &[String]) -> Option<String> {
         .zip(after.iter().rev())
         .take_while(|(a, b)| a == b)
         .count();
+
     let part = |names: &[&String]| {
         listed(
             names
@@ -355,6 +375,7 @@ pub(super) fn deprecation(
     };
     let written =
         |until: Option<Date>| until.map_or_else(|| "unset".to_owned(), |until| until.to_string());
+
     let (rule, message) = match (old, new) {
         (None, Some(None)) => (
             &rules::F011,
@@ -382,6 +403,7 @@ pub(super) fn deprecation(
         }
         _ => return,
     };
+
     let tag = if key.is_empty() {
         "@deprecated".to_owned()
     } else {

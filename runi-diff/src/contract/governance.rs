@@ -40,6 +40,7 @@ pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
 
 fn personal_data(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let name = &new.name;
+
     match (&old.sensitivity.pii, &new.sensitivity.pii) {
         (None, Some(category)) => {
             let message = format!("`{name}` is now marked as personal data (`{category}`)");
@@ -80,12 +81,14 @@ fn access(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             listed(roles)
         }
     };
+
     let message = format!(
         "`{}` may now be read by {}, previously by {}",
         new.name,
         readers(after),
         readers(before)
     );
+
     let is_narrower =
         !after.is_empty() && (before.is_empty() || before.iter().any(|role| !after.contains(role)));
     let is_wider =
@@ -100,6 +103,7 @@ fn access(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
 
 fn mask(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
     let name = &new.name;
+
     match (&old.sensitivity.mask, &new.sensitivity.mask) {
         (None, Some(mask)) => {
             cx.report_tag(
@@ -199,6 +203,7 @@ pub(super) fn contract(cx: &mut ContractComparison<'_>) {
                 .at_tag("@classification");
         }
     }
+
     let (before, after) = (&old.compliance, &new.compliance);
     let names = |names: &[String]| {
         if names.is_empty() {
@@ -208,6 +213,7 @@ pub(super) fn contract(cx: &mut ContractComparison<'_>) {
         }
     };
     let message = format!("compliance is now {}, was {}", names(after), names(before));
+
     if before.iter().any(|name| !after.contains(name)) {
         cx.report(&rules::G009, "", message.clone())
             .at_tag("@compliance");

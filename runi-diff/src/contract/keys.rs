@@ -56,6 +56,7 @@ fn primary(cx: &mut ContractComparison<'_>) {
         }
         (Some(old), Some(new)) => (old, new),
     };
+
     let renamed: Vec<String> = old
         .columns
         .iter()
@@ -88,6 +89,7 @@ fn primary(cx: &mut ContractComparison<'_>) {
         )
         .at_tag("@key");
     }
+
     duplicates(cx, old, new, "@key", "the key");
     let owner = PolicyOwner {
         part: "",
@@ -172,6 +174,7 @@ impl<'c> UniqueSets<'c> {
 fn unique(cx: &mut ContractComparison<'_>) {
     let old = UniqueSets::new(cx.old.contract, |column| cx.new_name(column).to_owned());
     let new = UniqueSets::new(cx.new.contract, str::to_owned);
+
     // The part is the column, if there is just one.
     let part = |columns: &KeyColumnSet| {
         columns
@@ -180,6 +183,7 @@ fn unique(cx: &mut ContractComparison<'_>) {
             .cloned()
             .unwrap_or_default()
     };
+
     for (columns, (key, tag)) in new
         .others
         .iter()
@@ -203,6 +207,7 @@ fn unique(cx: &mut ContractComparison<'_>) {
         .question(Question::Duplicates { columns: old_names })
         .policy(key.on_fail);
     }
+
     for (columns, (old_key, old_tag)) in &old.others {
         if let Some((new_key, new_tag)) = new.others.get(columns) {
             let what = format!("`@unique` on {}", written(&new_key.columns));
@@ -243,6 +248,7 @@ fn references(cx: &mut ContractComparison<'_>) {
         cx.new_name(&old.column) == new.column
             && (&old.contract, &old.target) == (&new.contract, &new.target)
     };
+
     let mut removed: Vec<(usize, &Reference)> = Vec::new();
     for (index, reference) in old.references.iter().enumerate() {
         let Some(new) = new
@@ -262,6 +268,7 @@ fn references(cx: &mut ContractComparison<'_>) {
         };
         policies::compare(cx, reference.on_fail, new.on_fail, owner);
     }
+
     for (index, reference) in new.references.iter().enumerate() {
         if old.references.iter().any(|old| is_same(old, reference, cx)) {
             continue;
@@ -270,6 +277,7 @@ fn references(cx: &mut ContractComparison<'_>) {
         let question = Question::Broken {
             rules: vec![rule_name(reference)],
         };
+
         // A removed and an added reference from the same column are one change.
         let counterpart = removed
             .iter()
@@ -303,6 +311,7 @@ fn references(cx: &mut ContractComparison<'_>) {
             }
         }
     }
+
     for (index, reference) in removed {
         let column = &reference.column;
         cx.report(

@@ -52,6 +52,7 @@ fn on_fail(cx: &mut ContractComparison<'_>, old: OnFail, new: OnFail, owner: Pol
         new.as_str(),
         old.as_str()
     );
+
     if new > old {
         let question = name.map(|name| Question::Broken { rules: vec![name] });
         cx.report(&rules::Q003, part, message)
@@ -85,6 +86,7 @@ pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
             Some(rules.conversion),
         ]
     };
+
     let tags = [
         "required",
         "unique",
@@ -95,6 +97,7 @@ pub(super) fn field(cx: &mut ContractComparison<'_>, old: &Field, new: &Field) {
         "enum_policy",
         "type",
     ];
+
     for (tag, (before, after)) in tags
         .into_iter()
         .zip(policies(old).into_iter().zip(policies(new)))
@@ -129,6 +132,7 @@ pub(super) fn contract(cx: &mut ContractComparison<'_>) {
         columns: Vec::new(),
     };
     on_fail(cx, old.on_fail, new.on_fail, owner);
+
     for (kind, before, after) in [
         ("missing", old.drift.missing, new.drift.missing),
         ("extra", old.drift.extra, new.drift.extra),

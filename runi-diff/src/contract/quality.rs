@@ -16,6 +16,7 @@ type IndexedRule<'r> = (usize, &'r Rule);
 pub(super) fn compare(cx: &mut ContractComparison<'_>) {
     let (old, new) = (cx.old.contract, cx.new.contract);
     let conditions = ConditionCache::new(old, new, &cx.renamed, cx.make_engine);
+
     let mut added: Vec<IndexedRule<'_>> = new.rules.iter().enumerate().collect();
     let mut unmatched: Vec<IndexedRule<'_>> = Vec::new();
     for (index, rule) in old.rules.iter().enumerate() {
@@ -27,6 +28,7 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>) {
             None => unmatched.push((index, rule)),
         }
     }
+
     for (index, rule) in unmatched {
         // The text is compared first, because that needs no engine.
         let same_text = added
@@ -62,6 +64,7 @@ pub(super) fn compare(cx: &mut ContractComparison<'_>) {
             }
         }
     }
+
     for (index, rule) in added {
         let change = cx
             .report(
@@ -113,6 +116,7 @@ fn compare_rule(
         "the rule \"{}\" {how} `{}`, was `{}`",
         new.title, new.sql, old.sql
     );
+
     // A new member of a `oneof` in Protobuf changes the rule in this way.
     let is_same_for_old_rows =
         relation != Relation::Same && conditions.is_same_for_old_rows(old_index, new_index);
@@ -121,6 +125,7 @@ fn compare_rule(
     } else {
         broken_rules(relation)
     };
+
     for rule in broken_rules {
         let question = (rule.id != rules::Q002.id).then(|| violations(new));
         let change = cx
@@ -138,6 +143,7 @@ fn compare_rule(
             change.old_policy(old.on_fail);
         }
     }
+
     let owner = PolicyOwner {
         part: &new.title,
         what: &format!("the rule \"{}\"", new.title),

@@ -94,6 +94,7 @@ pub(crate) fn compare_modes(
             compatibility.history
         )
     };
+
     // A side is no longer protected if only the old mode covers it.
     let loses = |side: CompatibilityMode| {
         let protects = |compatibility: &Compatibility| {
@@ -109,6 +110,7 @@ pub(crate) fn compare_modes(
             (History::Since(a), History::Since(b)) => a != b,
             _ => false,
         };
+
     let (rule, consumer, producer) = match (
         loses(CompatibilityMode::Consumer),
         loses(CompatibilityMode::Producer),
@@ -119,6 +121,7 @@ pub(crate) fn compare_modes(
         (false, false) if is_shorter => (&rules::X002, Review, Review),
         (false, false) => (&rules::X003, Compatible, Compatible),
     };
+
     let message = format!(
         "compatibility is now {}, was {}",
         written(new),
@@ -201,12 +204,14 @@ fn aliases(cx: &mut ContractComparison<'_>) {
             |until| format!("until {until}"),
         )
     };
+
     for (index, alias) in old.renamed.iter().enumerate() {
         let (from, field) = (&alias.from, cx.new_name(&alias.to).to_owned());
         // If the field was removed or has its old name again, another change covers it.
         if new.field(&field).is_none() || new.field(from).is_some() {
             continue;
         }
+
         let tag = tag_key("@renamed_from", index);
         match new
             .renamed
@@ -245,6 +250,7 @@ fn new_aliases(cx: &mut ContractComparison<'_>) {
         if old.field(to).is_none() || new.field(to).is_none() || new.field(from).is_some() {
             continue;
         }
+
         let until =
             |until: Option<Date>| until.map_or_else(String::new, |until| format!(" until {until}"));
         let before = match old
@@ -258,6 +264,7 @@ fn new_aliases(cx: &mut ContractComparison<'_>) {
             }
             Some(_) => continue,
         };
+
         // If additional columns stopped a run, no row had such a column.
         let is_harmless = old.drift.extra == OnFail::Fail && old.field(from).is_none();
         let change = cx

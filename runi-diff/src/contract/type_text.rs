@@ -16,6 +16,7 @@ fn find_path(text: &str, offset: usize, path: &[&str]) -> Option<Range<usize>> {
     let close = text.rfind('>')?;
     let (start, inner) = (offset + open + 1, text.get(open + 1..close)?);
     let pieces = split_at_commas(inner);
+
     match text.get(..open)?.trim() {
         "list" => find_path(inner, start, path),
         "map" => {
@@ -89,6 +90,7 @@ mod tests {
                 .and_then(|range| ty.get(range))
                 .unwrap_or_default()
         };
+
         assert_eq!(at(&["id"]), "id: string");
         assert_eq!(at(&["odd, name"]), "\"odd, name\": enum(a, \"b>\")");
         assert_eq!(at(&["meta", "value"]), "struct<value: int64, at: date>");
@@ -98,6 +100,7 @@ mod tests {
             "struct<value: int64, at: date>",
             "the closest parent that exists"
         );
+
         for none in [&["gone"][..], &[]] {
             assert_eq!(find_nested_field(ty, none), None);
         }

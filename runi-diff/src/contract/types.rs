@@ -78,6 +78,7 @@ pub(super) fn compare(
     let message = || format!("`{part}` is now `{new}`, was `{old}`");
     // Depending on `@drift(retyped=…)`, a typed source with the old type is cast or stops the run.
     let is_cast = cx.new.contract.drift.retyped != OnFail::Fail;
+
     match (old, new) {
         (Unknown, _) | (_, Unknown) => {}
         (Enum(old), Enum(new)) => enums(cx, location, old, new),
@@ -202,6 +203,7 @@ fn numbers(
     message: String,
 ) {
     use DataType::{Decimal, Float32, Float64};
+
     match (old.integer_bounds(), new.integer_bounds(), old, new) {
         (Some((low, high)), Some((new_low, new_high)), ..) => {
             if new_low <= low && high <= new_high {
@@ -265,6 +267,7 @@ fn structs(
             }
         }
     }
+
     for (name, ty) in new
         .iter()
         .filter(|(name, _)| !old.iter().any(|(other, _)| other == name))
@@ -277,6 +280,7 @@ fn structs(
             format!("`{part}` was added: `{ty}`"),
         );
     }
+
     let names = |fields: &[(String, DataType)]| {
         fields
             .iter()
@@ -306,6 +310,7 @@ fn enums(
     let added: Vec<&String> = new.iter().filter(|value| !old.contains(value)).collect();
     let part = location.part;
     let unfit_values = || location.unfit_values(&DataType::Enum(new.to_vec()));
+
     if let ([before], [after]) = (&removed[..], &added[..])
         && old.iter().position(|value| value == *before)
             == new.iter().position(|value| value == *after)
@@ -324,6 +329,7 @@ fn enums(
         .verdicts(consumer, producer);
         return;
     }
+
     if !added.is_empty() {
         let rule = if location.allows_unlisted_values[0] {
             &rules::E002
@@ -341,6 +347,7 @@ fn enums(
             ),
         );
     }
+
     if !removed.is_empty() {
         let message = format!(
             "`{part}` no longer allows {}, only {}",
@@ -352,6 +359,7 @@ fn enums(
             change.verdicts(Compatible, Compatible);
         }
     }
+
     if removed.is_empty() && added.is_empty() && old != new {
         let message = format!(
             "the order of the values of `{part}` changed: now {}, was {}",

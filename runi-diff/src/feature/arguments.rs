@@ -43,6 +43,7 @@ pub(super) fn options(args: &TagArgs, ignored: &[&str]) -> BTreeMap<String, Stri
             _ => {}
         }
     }
+
     options
         .retain(|name, text| !ignored.contains(&name.as_str()) && !is_default_argument(name, text));
     options

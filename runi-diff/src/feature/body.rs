@@ -113,6 +113,7 @@ fn guards(
     };
     let (old_texts, new_texts) = (texts(old), texts(new));
     let relation = relate_all(cx.engine, &old_texts, &new_texts, context);
+
     let shown = |texts: &[String]| {
         texts
             .iter()
@@ -121,6 +122,7 @@ fn guards(
             .join("`, `")
     };
     let (before, after) = (shown(&old_texts), shown(&new_texts));
+
     let (rule, message) = match relation {
         Relation::Same => return,
         Relation::Reordered => (
@@ -145,6 +147,7 @@ fn guards(
             )
         }
     };
+
     let range = |body: &StepBody| -> Option<TextRange> {
         Some(
             body.when
@@ -167,6 +170,7 @@ fn actions(
 ) -> SqlSchemas {
     let engine = cx.engine;
     let bindings = &context.input.bindings;
+
     // The schema before each action, and after the last one.
     let schemas = |blocks: &[DoBlock], input: &Option<Schema>| {
         let mut schemas = vec![input.clone()];
@@ -183,6 +187,7 @@ fn actions(
         schemas(old, &context.input.before),
         schemas(new, &context.input.after),
     );
+
     let context_at = |old_at: usize, new_at: usize| SqlSchemas {
         before: old_schemas.get(old_at).cloned().flatten(),
         after: new_schemas.get(new_at).cloned().flatten(),
@@ -193,6 +198,7 @@ fn actions(
         let old = written(&old.action);
         same_tokens(&old, &written(&new.action)) && !has_renamed_view(&old, &cx.renamed)
     };
+
     // Skip the common start and end, and compare the rest one by one.
     let start = old.iter().zip(new).take_while(is_same).count();
     let limit = old.len().min(new.len()) - start;
@@ -204,6 +210,7 @@ fn actions(
         .take_while(is_same)
         .count();
     let (old_end, new_end) = (old.len() - end, new.len() - end);
+
     for at in start..old_end.max(new_end) {
         match (
             old.get(at).filter(|_| at < old_end),
@@ -223,6 +230,7 @@ fn actions(
             (None, None) => {}
         }
     }
+
     let is_query = |blocks: &[DoBlock]| {
         blocks
             .iter()
@@ -268,6 +276,7 @@ fn action(
             Relation::Different
         }
     };
+
     let relation = match (&old.action, &new.action) {
         (StepAction::Assign(old), StepAction::Assign(new)) => {
             return assignments(cx, part, old, new, context);
@@ -296,6 +305,7 @@ fn action(
         (StepAction::Broken, StepAction::Broken) => return,
         _ => Relation::Different,
     };
+
     let (before, after) = (written(&old.action), written(&new.action));
     let message = match relation {
         Relation::Same => return,
@@ -318,6 +328,7 @@ fn action(
             row_count_change(relation)
         ),
     };
+
     let rule = if relation == Relation::Reordered {
         &W017
     } else {
@@ -350,6 +361,7 @@ fn describe_query_change(old: &str, new: &str) -> String {
         .take(limit)
         .take_while(|(a, b)| a == b)
         .count();
+
     let changed = |words: &[String]| {
         shorten(
             &words
@@ -359,6 +371,7 @@ fn describe_query_change(old: &str, new: &str) -> String {
         )
     };
     let (before, after) = (changed(&old), changed(&new));
+
     match (before.is_empty(), after.is_empty()) {
         // The text is the same, but names or schemas that it uses changed.
         (true, true) => "the `select` has the same text, but its meaning changed".to_owned(),
@@ -401,6 +414,7 @@ fn assignments(
     let range = |(name, sql): &Assignment| Some(name.range.cover(sql.range));
     let (old, new) = (by_target(old), by_target(new));
     let engine = cx.engine;
+
     // An expression that can fail also decides which rows are quarantined. A parameter may be any column.
     let columns = |target: &str, old: Option<&Assignment>, new: Option<&Assignment>| {
         let can_fail = |assignment: Option<&Assignment>, schema: &Option<Schema>| {
@@ -421,6 +435,7 @@ fn assignments(
             vec![target.to_owned()]
         }
     };
+
     let mut report =
         |rule, target: &str, message, old: Option<&Assignment>, new: Option<&Assignment>| {
             cx.report(
@@ -432,6 +447,7 @@ fn assignments(
             )
             .columns = columns(target, old, new);
         };
+
     for (target, assignment) in &old {
         let before = shorten(&assignment.1.text);
         let Some(new_assignment) = new.get(target) else {
@@ -465,6 +481,7 @@ fn assignments(
             Some(new_assignment),
         );
     }
+
     for (target, assignment) in new.iter().filter(|(target, _)| !old.contains_key(*target)) {
         report(
             &W006,
@@ -509,6 +526,7 @@ pub(super) fn conditions(
     let engine = cx.engine;
     let mut added: Vec<TitledCondition<'_>> = new.to_vec();
     let mut unmatched: Vec<TitledCondition<'_>> = Vec::new();
+
     for condition in old {
         let is_same = |other: &TitledCondition<'_>| {
             relate(engine, &condition.sql.text, &other.sql.text, context) == Relation::Same
@@ -545,6 +563,7 @@ pub(super) fn conditions(
             None => unmatched.push(*condition),
         }
     }
+
     let mut removed = Vec::new();
     for condition in unmatched {
         match added
@@ -555,6 +574,7 @@ pub(super) fn conditions(
             None => removed.push(condition),
         }
     }
+
     // The rest differ in text and title. If their numbers are equal, assume that each one replaces the one at its position.
     if removed.len() == added.len() {
         for (old, new) in removed.iter().zip(&added) {
@@ -562,6 +582,7 @@ pub(super) fn conditions(
         }
         return;
     }
+
     for TitledCondition { sql, .. } in &removed {
         cx.report(
             rules.removed,
@@ -571,6 +592,7 @@ pub(super) fn conditions(
             None,
         );
     }
+
     for TitledCondition { sql, .. } in &added {
         cx.report(
             rules.added,
@@ -591,6 +613,7 @@ fn changed_condition(
     context: &SqlSchemas,
 ) {
     let (what, before, after) = (rules.what, shorten(&old.sql.text), shorten(&new.sql.text));
+
     let (rule, message) = match relate(cx.engine, &old.sql.text, &new.sql.text, context) {
         Relation::Same => return,
         Relation::Reordered => (
@@ -610,6 +633,7 @@ fn changed_condition(
             format!("{what} is now `{after}`, was `{before}`"),
         ),
     };
+
     cx.report(
         rule,
         part,
@@ -635,6 +659,7 @@ pub(super) fn on_fail(
         Ordering::Greater => &V017,
         Ordering::Equal => return,
     };
+
     let message = format!(
         "`on_fail` of the step is now `{}`, was `{}`",
         after.as_str(),

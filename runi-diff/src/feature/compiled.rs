@@ -125,6 +125,7 @@ impl<'a> PipelinePair<'a> {
             else {
                 continue;
             };
+
             let (new_inputs, old_inputs) = (inputs(new), inputs(old));
             is_rewired |= new_inputs
                 .iter()
@@ -136,6 +137,7 @@ impl<'a> PipelinePair<'a> {
             if is_derived && schemas(self.new, &new_inputs) != schemas(self.old, &old_inputs) {
                 continue;
             }
+
             let changes = self.node_changes(old, new);
             let part = if is_derived {
                 String::new()
@@ -164,6 +166,7 @@ impl<'a> PipelinePair<'a> {
                 });
             }
         }
+
         if is_rewired && self.have_same_nodes() {
             found.push(PipelineDifference {
                 part: String::new(),
@@ -171,6 +174,7 @@ impl<'a> PipelinePair<'a> {
                 what: "steps read the rows of other steps or sources".to_owned(),
             });
         }
+
         found
     }
 
@@ -209,6 +213,7 @@ impl<'a> PipelinePair<'a> {
                     bindings,
                 },
             };
+
             body::compare(&mut cx, "", &old_body, &new_body, &context);
             changes.extend(
                 cx.changes
@@ -217,6 +222,7 @@ impl<'a> PipelinePair<'a> {
                     .map(|change| change.message),
             );
         }
+
         changes
     }
 
@@ -233,6 +239,7 @@ impl<'a> PipelinePair<'a> {
                     None
                 }
             };
+
             for (what, old_sql, new_sql) in [
                 ("the condition", route(old), route(new)),
                 ("`delete`", old.mode.delete(), new.mode.delete()),
@@ -247,6 +254,7 @@ impl<'a> PipelinePair<'a> {
                     ));
                 }
             }
+
             if !changes.is_empty() {
                 found.push(PipelineDifference {
                     part: base_name(&new.name).to_owned(),
@@ -255,6 +263,7 @@ impl<'a> PipelinePair<'a> {
                 });
             }
         }
+
         found
     }
 
@@ -264,6 +273,7 @@ impl<'a> PipelinePair<'a> {
             &without_parts(self.old, self.new),
             &without_parts(self.new, self.old),
         );
+
         let new_name = |token: &str| {
             self.renamed
                 .get(token)
@@ -287,6 +297,7 @@ impl<'a> PipelinePair<'a> {
         if assertions(self.old) != assertions(self.new) {
             changes.push("the assertions".to_owned());
         }
+
         let threshold =
             |quality: &QualityNode, of: Option<NodeId>| (of, quality.max_invalid, quality.min_rows);
         let old_thresholds: Vec<_> = self
@@ -304,11 +315,13 @@ impl<'a> PipelinePair<'a> {
         if !has_same_items(&old_thresholds, &new_thresholds, |a, b| a == b) {
             changes.push("the thresholds of `@quality`".to_owned());
         }
+
         if !has_same_items(&self.old.checks, &self.new.checks, |old, new| {
             self.is_same_check(old, new)
         }) {
             changes.push("the checks of `Then` lines".to_owned());
         }
+
         (!changes.is_empty()).then(|| PipelineDifference {
             part: String::new(),
             uses: None,
@@ -385,6 +398,7 @@ fn without_body(node: &Node) -> (Node, StepBody) {
         contract: only_name(node.contract.as_ref()),
         ..node.clone()
     };
+
     let mut body = StepBody::default();
     match &mut rest.kind {
         NodeKind::Source(source) => source.contract = only_name(source.contract.as_ref()),
@@ -415,6 +429,7 @@ fn without_body(node: &Node) -> (Node, StepBody) {
                 .collect();
         }
     }
+
     (rest, body)
 }
 
@@ -436,6 +451,7 @@ fn own_sink(sink: &SinkNode, other: &SinkNode) -> SinkNode {
         nullable: true,
         ..column.clone()
     };
+
     SinkNode {
         name: String::new(),
         input: NodeId(0),

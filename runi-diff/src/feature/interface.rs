@@ -56,6 +56,7 @@ pub(super) fn compare(
             paths,
         )
     };
+
     let mut unmatched = Vec::new();
     for (key, old) in &old_steps {
         let Some(new) = new_steps.remove(key) else {
@@ -66,6 +67,7 @@ pub(super) fn compare(
         definitions(&mut cx, old.value, new.value);
         changes.append(&mut cx.changes);
     }
+
     for (key, old) in unmatched {
         // If exactly one other domain has a new step with this name and version, the step moved there.
         let mut candidates = new_steps
@@ -104,6 +106,7 @@ pub(super) fn compare(
             }
         }
     }
+
     for (key, new) in &new_steps {
         let mut cx = comparison(new.value, ["", new.path]);
         let has_other_version = old_steps
@@ -123,6 +126,7 @@ pub(super) fn compare(
         );
         changes.append(&mut cx.changes);
     }
+
     changes
 }
 
@@ -168,6 +172,7 @@ fn signature(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
             }
         }
     }
+
     for param in new.params.iter().filter(|param| {
         !old.params
             .iter()
@@ -186,8 +191,10 @@ fn signature(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
             Some(param.name.range),
         );
     }
+
     columns(cx, &old.needs, &new.needs, "needs", [&I008, &I009, &I010]);
     columns(cx, &old.gives, &new.gives, "gives", [&I011, &I012, &I013]);
+
     let shape = |def: &StepDef| step_entry("", def).shape;
     if shape(old) != shape(new) {
         let word = |shape| {
@@ -222,6 +229,7 @@ fn parameter(cx: &mut FeatureComparison<'_>, old: &StepParam, new: &StepParam) {
         );
         cx.report(&I006, name, message, Some(old.ty.range), Some(new.ty.range));
     }
+
     match (
         old.default.as_ref().map(|default| &default.value),
         new.default.as_ref().map(|default| &default.value),
@@ -300,6 +308,7 @@ fn columns(
             Some(_) => {}
         }
     }
+
     for (name, ty) in new
         .iter()
         .filter(|(name, _)| !old.iter().any(|(other, _)| other.value == name.value))
@@ -324,6 +333,7 @@ fn bodies(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
             bindings.push(binding);
         }
     }
+
     let output = |def: &StepDef| Schema {
         columns: def
             .gives
@@ -340,6 +350,7 @@ fn bodies(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
     let views = |def: &StepDef, input: &Schema| -> Option<ViewSchemas> {
         (!has_tables(def)).then(|| vec![("input".to_owned(), input.clone())])
     };
+
     let context = BodyContext {
         views: [views(old, &old_input), views(new, &new_input)],
         input: SqlSchemas {
@@ -353,6 +364,7 @@ fn bodies(cx: &mut FeatureComparison<'_>, old: &StepDef, new: &StepDef) {
             bindings,
         },
     };
+
     body::compare(cx, "", &old.body, &new.body, &context);
     body::on_fail(
         cx,

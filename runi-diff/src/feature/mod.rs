@@ -156,6 +156,7 @@ pub fn compare(
     let comparison = |scenario: &ScenarioDef, paths| {
         FeatureComparison::new(engine, ChangedItem::scenario(&scenario.name.value), paths)
     };
+
     for (slug, old) in &old_scenarios {
         let Some(new) = new_scenarios.get(slug) else {
             let mut cx = comparison(old.value, [old.path, ""]);
@@ -170,11 +171,13 @@ pub fn compare(
             changes.append(&mut cx.changes);
             continue;
         };
+
         let mut cx = comparison(new.value, [old.path, new.path]);
         cx.plans = [plan(before, slug), plan(after, slug)];
         scenario::compare(&mut cx, old.value, new.value);
         changes.append(&mut cx.changes);
     }
+
     for (slug, new) in new_scenarios
         .iter()
         .filter(|(slug, _)| !old_scenarios.contains_key(*slug))
@@ -193,6 +196,7 @@ pub fn compare(
         privacy::compare(&mut cx, None, new.value);
         changes.append(&mut cx.changes);
     }
+
     changes.extend(interface::compare(before, after, engine));
     changes
 }
@@ -267,6 +271,7 @@ fn words(text: &str) -> Vec<String> {
             }
         }
     }
+
     if !word.is_empty() {
         words.push(word);
     }

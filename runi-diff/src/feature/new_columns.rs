@@ -24,6 +24,7 @@ pub(super) fn effect(
                         .collect(),
                 )
             };
+
             let added: Vec<ColumnRef> = after.views.iter().filter_map(added).flatten().collect();
             if added.is_empty() {
                 None
@@ -63,6 +64,7 @@ fn query_effect(
     let typed = engine
         .query(&query.sql, &views.collect::<Vec<_>>(), &query.bindings)
         .ok()?;
+
     if let Some(ColumnRef { view, column }) = typed
         .row_influences
         .iter()
@@ -73,6 +75,7 @@ fn query_effect(
             "the new column `{column}` of `{view}` decides which rows it returns"
         ));
     }
+
     typed
         .columns
         .iter()

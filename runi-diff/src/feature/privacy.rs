@@ -38,6 +38,7 @@ pub(super) fn compare(
         released_results(cx, old, new);
     }
     releases(cx, old.map(|(old, _)| old), new);
+
     let [old_plan, Some(new_plan)] = cx.plans else {
         return;
     };
@@ -45,6 +46,7 @@ pub(super) fn compare(
     if old.is_some() && old_plan.is_none() {
         return;
     }
+
     let old_sink = |at: usize| -> Option<OldSink<'_>> {
         let (scenario, matched) = old?;
         let (old_at, _) = matched.iter().find(|(_, new_at)| *new_at == at)?;
@@ -53,6 +55,7 @@ pub(super) fn compare(
             scenario.sinks.get(*old_at)?.range,
         ))
     };
+
     for (at, sink) in new.sinks.iter().enumerate() {
         let Some(node) = sink_node(new_plan, new, at) else {
             continue;
@@ -62,6 +65,7 @@ pub(super) fn compare(
             quarantine(cx, old_plan, new_plan, old_sink, sink.range);
             continue;
         }
+
         let name = sink.base_name();
         let before = old_plan
             .zip(old_sink)
@@ -179,12 +183,14 @@ fn weaker_masks(
     if contract(old) == contract(new) {
         return;
     }
+
     for column in &new.columns {
         let name = &column.name;
         let (before, after) = (mask(old, name), mask(new, name));
         if !old.columns.iter().any(|known| known.name == *name) || !is_weaker(before, after) {
             continue;
         }
+
         let labels: BTreeSet<String> = origins
             .get(name)
             .into_iter()
@@ -194,6 +200,7 @@ fn weaker_masks(
         if labels.is_empty() {
             continue;
         }
+
         let labels = labels.into_iter().collect::<Vec<_>>().join(", ");
         let message = format!(
             "`{name}` ({labels}) is {} in the sink `{sink}`, was {}",
@@ -225,6 +232,7 @@ fn new_origins(
         if mask.is_some_and(Mask::erases_value) {
             continue;
         }
+
         for origin in origins.iter().filter(|origin| !known.contains(origin)) {
             let Some(label) = label_of(plan, origin) else {
                 continue;
@@ -270,9 +278,11 @@ fn quarantine(
         });
         labelled.collect::<Vec<_>>().join(", ")
     };
+
     let old_sink = old_sink.filter(|(sink, _)| sink.route == Route::Invalid);
     let old_plan = old_plan.filter(|_| old_sink.is_some());
     let before = old_sink.map(|(_, range)| range);
+
     let (old_origins, new_origins) = (old_plan.map(origins).unwrap_or_default(), origins(new_plan));
     let added = sensitive(new_origins.difference(&old_origins).collect());
     if !added.is_empty() {
@@ -289,6 +299,7 @@ fn quarantine(
             Some(range),
         );
     }
+
     let all = sensitive(new_origins.iter().collect());
     if new_plan.raw_quarantine
         && !old_plan.is_some_and(|plan| plan.raw_quarantine)
@@ -319,6 +330,7 @@ fn releases(cx: &mut FeatureComparison<'_>, old: Option<&ScenarioDef>, new: &Sce
         {
             continue;
         }
+
         let Release {
             field,
             because,
@@ -333,6 +345,7 @@ fn releases(cx: &mut FeatureComparison<'_>, old: Option<&ScenarioDef>, new: &Sce
             || "without an end".to_owned(),
             |until| format!("until {until}"),
         );
+
         let message = format!(
             "`{view}` releases `{field}` {end}, because \"{because}\"; `{by}` is responsible"
         );
@@ -356,6 +369,7 @@ fn released_results(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &Sce
             .collect::<Vec<_>>()
             .join("; ")
     };
+
     for now in new.steps.iter().filter(|step| !step.releases.is_empty()) {
         let Some(before) = old.steps.iter().find(|step| step.view() == now.view()) else {
             continue;
@@ -366,6 +380,7 @@ fn released_results(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &Sce
         if same_tokens(&body(before), &body(now)) {
             continue;
         }
+
         for release in now.releases.iter().filter(known) {
             let (view, field) = (now.view(), &release.value.field);
             let message = format!("`{view}` computes something else, and still releases `{field}`");
@@ -405,6 +420,7 @@ fn small_groups(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &Scenari
         let Some(now) = new.steps.iter().find(|now| now.view() == step.view()) else {
             continue;
         };
+
         let kept = now.min_group.as_ref().is_some_and(|now| {
             now.value.of == floor.value.of && now.value.size >= floor.value.size
         });
@@ -432,6 +448,7 @@ fn herd(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
     if before == after {
         return;
     }
+
     let range = |scenario: &ScenarioDef| {
         Some(
             scenario
@@ -440,6 +457,7 @@ fn herd(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
                 .map_or(scenario.name.range, |herd| herd.range),
         )
     };
+
     let has_other_key =
         matches!(cx.plans, [Some(before), Some(after)] if has_other_key(before, after));
     let ending = if has_other_key {
@@ -452,6 +470,7 @@ fn herd(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
         code_or_unset(after),
         code_or_unset(before)
     );
+
     let change = cx.report(&M006, "", message, range(old), range(new));
     if has_other_key {
         change.consumer = Verdict::Breaking;

@@ -22,6 +22,7 @@ pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &S
     let known = cx.changes.len();
     grouping(cx, old, new);
     super::accepts(cx, &old.accepted, &new.accepted);
+
     sources(cx, old, new);
     window(cx, old.window.as_ref(), new.window.as_ref());
     setting(
@@ -38,9 +39,11 @@ pub(super) fn compare(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &S
         [&old.schedule, &new.schedule],
         ToString::to_string,
     );
+
     steps(cx, old, new);
     lost_state(cx, known);
     checks(cx, old, new);
+
     let matched = sinks::compare(cx, old, new);
     verification::compare(cx, old, new);
     privacy::compare(cx, Some((old, &matched)), new);
@@ -68,6 +71,7 @@ fn grouping(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef
             );
         }
     }
+
     let labels = |scenario: &ScenarioDef| -> BTreeSet<String> {
         scenario
             .labels
@@ -98,6 +102,7 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
             None => unmatched.push(source),
         }
     }
+
     for source in unmatched {
         // A source with another name that reads the same data was renamed.
         let data = |source: &SourceTag| {
@@ -129,6 +134,7 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
             }
         }
     }
+
     for source in added {
         let name = source.view();
         cx.report(
@@ -139,6 +145,7 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
             Some(source.range),
         );
     }
+
     for (old, new) in pairs {
         let (name, before, after) = (new.view(), Some(old.range), Some(new.range));
         let (old_options, new_options) = (
@@ -152,6 +159,7 @@ fn sources(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef)
             );
             cx.report(&W010, &name, message, before, after);
         }
+
         let (old_contract, new_contract) = (old.args.text("contract"), new.args.text("contract"));
         if old_contract != new_contract {
             let (is, was) = (code_or_unset(new_contract), code_or_unset(old_contract));
@@ -191,6 +199,7 @@ fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&
         // The order of the columns has no effect.
         let by: BTreeSet<&str> = by.iter().map(|column| column.value.as_str()).collect();
         let by = by.into_iter().collect::<Vec<_>>().join(", ");
+
         let parts = [
             time("length", length),
             time("every", every),
@@ -204,6 +213,7 @@ fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&
         ];
         parts.into_iter().flatten().collect::<BTreeMap<_, _>>()
     };
+
     let message = match (old.map(arguments), new.map(arguments)) {
         (Some(old), Some(new)) if old != new => {
             format!("the window changed: {}", changed_arguments(&old, &new))
@@ -215,6 +225,7 @@ fn window(cx: &mut FeatureComparison<'_>, old: Option<&WindowTag>, new: Option<&
         ),
         _ => return,
     };
+
     cx.report(
         &W014,
         "",
@@ -230,6 +241,7 @@ fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
         return;
     };
     let Some(stream) = &old.stream else { return };
+
     let locations = |plan: &Pipeline| -> BTreeSet<String> {
         let is_endless = |node: &Node| {
             plan.stream
@@ -242,6 +254,7 @@ fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
             .map(|(_, source)| source.location.path.clone())
             .collect()
     };
+
     let causes = match &new.stream {
         Some(now) if locations(new).is_subset(&locations(old)) && now.shape() == stream.shape() => {
             return;
@@ -249,6 +262,7 @@ fn lost_state(cx: &mut FeatureComparison<'_>, first: usize) {
         Some(_) if locations(new).is_subset(&locations(old)) => [W014.id, W009.id],
         _ => [W010.id, W011.id],
     };
+
     let changes = cx.changes.get_mut(first..).unwrap_or_default();
     let cause = causes
         .iter()
@@ -334,6 +348,7 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
             None => removed.push((at, step)),
         }
     }
+
     // A removed and an added step with the same body are one renamed step.
     removed.retain(|(at, step)| {
         let Some((new_at, renamed)) =
@@ -347,6 +362,7 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
         pairs.push(((*at, *step), (new_at, renamed)));
         false
     });
+
     // One at the same location that does the same kind of thing to the same columns was renamed and changed.
     let mut changed = Vec::new();
     removed.retain(|old_step| {
@@ -361,6 +377,7 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
         pairs.push((*old_step, new_step));
         false
     });
+
     for (_, step) in removed {
         let name = step.view();
         cx.report(
@@ -371,6 +388,7 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
             None,
         );
     }
+
     for (_, step) in added {
         let name = step.view();
         cx.report(
@@ -381,6 +399,7 @@ fn steps(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) {
             Some(step.range),
         );
     }
+
     pairs.sort_unstable_by_key(|((at, _), _)| *at);
     order(cx, old, new, &pairs);
     for (old_step, new_step) in pairs {
@@ -419,6 +438,7 @@ fn is_changed_version(
             .map(|block| std::mem::discriminant(&block.action))
             .collect::<Vec<_>>()
     };
+
     let columns = |plan: Option<&Pipeline>, step: &StepUse| -> Option<BTreeSet<String>> {
         Some(
             node(plan, step.view())?
@@ -428,6 +448,7 @@ fn is_changed_version(
                 .collect(),
         )
     };
+
     let has_same_location = pairs
         .iter()
         .all(|((old, _), (new, _))| (*old < old_at) == (*new < new_at));
@@ -457,6 +478,7 @@ fn differs_only_in_name(old: &StepUse, new: &StepUse) -> bool {
             actions.collect::<Vec<_>>(),
         )
     };
+
     match (old.body.is_empty(), new.body.is_empty()) {
         (true, true) => {
             old.name.value == new.name.value && use_arguments(old) == use_arguments(new)
@@ -488,10 +510,12 @@ fn order(
         chain.push(index);
         chains.push(chain);
     }
+
     let unmoved = chains.into_iter().max_by_key(Vec::len).unwrap_or_default();
     let location = |scenario: &ScenarioDef, at: usize| {
         input_of(scenario, at).map_or_else(|| "first".to_owned(), |view| format!("after `{view}`"))
     };
+
     for (_, ((old_at, old_step), (new_at, new_step))) in pairs
         .iter()
         .enumerate()
@@ -523,6 +547,7 @@ fn input(
     else {
         return;
     };
+
     let is_source = |scenario: &ScenarioDef, view: &str| {
         scenario.sources.iter().any(|source| source.view() == view)
     };
@@ -538,6 +563,7 @@ fn input(
     {
         return;
     }
+
     let name = new_step.view();
     let message = format!("the step `{name}` now reads `{new_view}` instead of `{old_view}`");
     cx.report(
@@ -601,9 +627,11 @@ fn step(cx: &mut FeatureComparison<'_>, old: &StepUse, new: &StepUse) {
             None
         }
     };
+
     if let Some(message) = message {
         cx.report(&W016, name, message, Some(old.range), Some(new.range));
     }
+
     body::on_fail(
         cx,
         name,
@@ -665,6 +693,7 @@ impl StepSchemas {
         else {
             return Self::default();
         };
+
         let schema = |index: usize| plan.nodes.get(index).map(|node| node.schema.clone());
         let input = match &node.kind {
             NodeKind::Rows(rows) => Some(rows.input.index()),
@@ -688,6 +717,7 @@ impl StepSchemas {
             }
             NodeKind::Source(_) | NodeKind::Rows(_) => None,
         };
+
         let is_query = step
             .body
             .actions
@@ -734,6 +764,7 @@ fn checks(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) 
                 .map(|node| node.schema.clone())
         })?
     };
+
     let context = SqlSchemas {
         before: schema(cx.plans[0]),
         after: schema(cx.plans[1]),

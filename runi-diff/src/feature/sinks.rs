@@ -31,6 +31,7 @@ pub(super) fn compare(
     let matched = match_sinks(old, new);
     let shown =
         |sink: &SinkTag| target(sink).map_or_else(String::new, |target| format!(" (`{target}`)"));
+
     for (_, sink) in old
         .sinks
         .iter()
@@ -46,6 +47,7 @@ pub(super) fn compare(
             None,
         );
     }
+
     for (_, sink) in new
         .sinks
         .iter()
@@ -61,6 +63,7 @@ pub(super) fn compare(
             Some(sink.range),
         );
     }
+
     for (old_at, new_at) in &matched {
         let (Some(old_sink), Some(new_sink)) = (old.sinks.get(*old_at), new.sinks.get(*new_at))
         else {
@@ -70,6 +73,7 @@ pub(super) fn compare(
         contract(cx, old_sink, new_sink);
         route(cx, (old, old_sink), (new, new_sink));
     }
+
     switch(cx, old, new, &matched);
     matched
 }
@@ -120,6 +124,7 @@ fn switch(
             .find(|(_, new_at)| *new_at == at)
             .map(|(old_at, _)| *old_at)
     });
+
     for (at, case) in old_cases
         .iter()
         .enumerate()
@@ -135,6 +140,7 @@ fn switch(
             cx.report(&R005, &name, message, Some(case.sink.range), None);
         }
     }
+
     for (at, case) in new_cases.iter().enumerate() {
         let name = case.sink.base_name();
         let (SinkRoute::When(sql), losers) = (&case.sink.route, later_cases(&new_cases, at)) else {
@@ -151,6 +157,7 @@ fn switch(
             }
             continue;
         };
+
         // The sinks that were before this one and are now behind it.
         let was_behind = |other: &SwitchCase<'_>| {
             let old_at = |wanted: &SinkTag| {
@@ -238,6 +245,7 @@ fn match_sinks(old: &ScenarioDef, new: &ScenarioDef) -> MatchedSinks {
             same_name(a, b) && (a.route == SinkRoute::Invalid) == (b.route == SinkRoute::Invalid)
         },
     ];
+
     let mut matched = MatchedSinks::new();
     for is_same in rules {
         for (old_at, old_sink) in old.sinks.iter().enumerate() {
@@ -253,6 +261,7 @@ fn match_sinks(old: &ScenarioDef, new: &ScenarioDef) -> MatchedSinks {
             matched.extend(found.map(|new_at| (old_at, new_at)));
         }
     }
+
     matched.sort_unstable();
     matched
 }
@@ -278,11 +287,13 @@ fn delivery(
     {
         after.clone_from(before);
     }
+
     let [old_target, new_target] =
         moved_by_connection(cx, [old, new]).unwrap_or_else(|| [target(old), target(new)]);
     let mut report = |rule, message| {
         cx.report(rule, &name, message, Some(old.range), Some(new.range));
     };
+
     // Without `name=`, the contract names the sink, so the name may change with the contract.
     let is_named =
         |sink: &SinkTag| sink.args.text("name").is_some() || sink.args.text("contract").is_none();
@@ -307,6 +318,7 @@ fn delivery(
             format!("the sink `{old_name}` was renamed to `{name}`"),
         );
     }
+
     let format = |sink: &SinkTag| match sink.args.text("type").unwrap_or_default() {
         "kafka" => format!("kafka, {}", sink.args.text("format").unwrap_or("json")),
         other => other.to_owned(),
@@ -321,6 +333,7 @@ fn delivery(
             ),
         );
     }
+
     let mode = |sink: &SinkTag| sink.args.text("mode").unwrap_or("overwrite").to_owned();
     match (&*mode(old), &*mode(new)) {
         (before, now) if before == now => {}
@@ -337,6 +350,7 @@ fn delivery(
             format!("the mode of the sink `{name}` is now `{now}`, was `{before}`"),
         ),
     }
+
     if old_options != new_options {
         report(
             &R008,
@@ -409,6 +423,7 @@ fn route(
         sink.after > 0 && sink.after == scenario.steps.len()
     };
     let (old_view, new_view) = (input_view(old, old_sink), input_view(new, new_sink));
+
     if let (Some(from), Some(to)) = (&old_view, &new_view)
         && old_sink.route != SinkRoute::Invalid
         && !(is_last(old, old_sink) && is_last(new, new_sink))
@@ -423,6 +438,7 @@ fn route(
             after,
         );
     }
+
     let relation = match (&old_sink.route, &new_sink.route) {
         (SinkRoute::When(before), SinkRoute::When(after)) => relate(
             cx.engine,
@@ -435,6 +451,7 @@ fn route(
         (SinkRoute::When(_), SinkRoute::All) => Relation::Looser,
         _ => Relation::Different,
     };
+
     let rows = |route: &SinkRoute| match route {
         SinkRoute::All => "all rows".to_owned(),
         SinkRoute::When(sql) => format!("rows where `{}`", shorten(&sql.text)),
@@ -456,5 +473,6 @@ fn route(
             )
         }
     };
+
     cx.report(rule, &name, message, before, after);
 }

@@ -54,18 +54,21 @@ pub(super) fn relate_queries(
     if same_tokens(old, new) && !has_renamed_view(old, renamed) {
         return Relation::Same;
     }
+
     let relate = |old_views: &ViewSchemas, new_views: &ViewSchemas| {
         let old = engine
             .canonical_query(old, old_views, bindings)?
             .with_views_renamed(renamed);
         Some(old.relate(&engine.canonical_query(new, new_views, bindings)?))
     };
+
     if renamed.is_empty() {
         return common_relation(
             [old_views, new_views]
                 .map(|views| views.as_ref().and_then(|views| relate(views, views))),
         );
     }
+
     // Each text is parsed with the view names of its own version, and with the schemas of both.
     let (Some(old_views), Some(new_views)) = (old_views, new_views) else {
         return Relation::Different;
@@ -86,6 +89,7 @@ pub(super) fn relate_queries(
         .iter()
         .map(|(name, schema)| (old_name(name), schema.clone()))
         .collect();
+
     match (
         relate(old_views, &old_views_renamed),
         relate(&new_views_renamed, new_views),
@@ -149,12 +153,14 @@ pub(super) fn relate_all(
             Relation::Reordered
         };
     }
+
     if old.is_empty() {
         return Relation::Tighter;
     }
     if new.is_empty() {
         return Relation::Looser;
     }
+
     match relate(engine, &joined(old), &joined(new), context) {
         Relation::Same
             if (old.len() > 1 || new.len() > 1) && !none_can_fail(engine, old, new, context) =>
@@ -210,6 +216,7 @@ pub(super) fn schema_after(
         }),
         None => Some(name.to_owned()),
     };
+
     let mut columns = schema.columns.clone();
     match action {
         StepAction::Assign(assignments) => {
@@ -257,5 +264,6 @@ pub(super) fn schema_after(
         StepAction::DropWhere(_) | StepAction::KeepWhere(_) => {}
         StepAction::Query(_) | StepAction::Broken => return None,
     }
+
     Some(Schema { columns })
 }

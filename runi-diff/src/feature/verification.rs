@@ -42,6 +42,7 @@ fn thresholds_by_source(
             .as_ref()
             .map_or_else(String::new, |source| new_name(&source.value));
         let thresholds = found.entry(source).or_default();
+
         if let Some(share) = &quality.max_invalid
             && thresholds
                 .max_invalid
@@ -57,6 +58,7 @@ fn thresholds_by_source(
             thresholds.min_rows = Some((rows.value, rows.range));
         }
     }
+
     found
 }
 
@@ -64,6 +66,7 @@ fn thresholds(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioD
     let old = thresholds_by_source(old, |source| cx.new_name(source));
     let new = thresholds_by_source(new, str::to_owned);
     let none = QualityThresholds::default();
+
     for source in old
         .keys()
         .chain(new.keys().filter(|source| !old.contains_key(*source)))
@@ -104,6 +107,7 @@ fn threshold<T: Copy + PartialEq + std::fmt::Display>(
     } else {
         format!("`{name}` of `{source}`")
     };
+
     let (rule, message) = match (before, after) {
         (Some((old, _)), Some((new, _))) if old != new => (
             if is_tighter(old, new) { &V014 } else { &V015 },
@@ -113,6 +117,7 @@ fn threshold<T: Copy + PartialEq + std::fmt::Display>(
         (Some((old, _)), None) => (&V015, format!("{name} is now unset, was {old}")),
         _ => return,
     };
+
     cx.report(
         rule,
         source,
@@ -131,12 +136,14 @@ fn assertions(cx: &mut FeatureComparison<'_>, old: &[TitledSql], new: &[TitledSq
             .collect::<Vec<_>>()
             .join("\u{1f}")
     };
+
     let mut added: Vec<&TitledSql> = new.iter().collect();
     let mut unmatched: Vec<&TitledSql> = old.iter().collect();
     unmatched.retain(|assertion| {
         let form = renamed_form(&assertion.sql.text);
         take_first(&mut added, |other| token_form(&other.sql.text) == form).is_none()
     });
+
     let title = |assertion: &TitledSql| assertion.title.as_ref().map(|title| title.value.clone());
     for assertion in unmatched {
         let (text, range) = (shorten(&assertion.sql.text), Some(assertion.sql.range));
@@ -161,6 +168,7 @@ fn assertions(cx: &mut FeatureComparison<'_>, old: &[TitledSql], new: &[TitledSq
             }
         }
     }
+
     for assertion in added {
         let message = format!("the assertion `{}` was added", shorten(&assertion.sql.text));
         cx.report(&V011, "", message, None, Some(assertion.sql.range));
@@ -181,6 +189,7 @@ fn alerts(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) 
             .collect()
     };
     let (old, new) = (alerts(old), alerts(new));
+
     for ((on, to), range) in old.iter().filter(|(alert, _)| !new.contains_key(*alert)) {
         cx.report(
             &V025,
@@ -190,6 +199,7 @@ fn alerts(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDef) 
             None,
         );
     }
+
     for ((on, to), range) in new.iter().filter(|(alert, _)| !old.contains_key(*alert)) {
         cx.report(
             &V024,
@@ -211,6 +221,7 @@ fn goldens(cx: &mut FeatureComparison<'_>, old: &[GoldenTag], new: &[GoldenTag])
         })
         .is_none()
     });
+
     for golden in unmatched {
         let sink = golden.args.text("sink");
         let same_output = take_first(&mut added, |other| {
@@ -249,6 +260,7 @@ fn goldens(cx: &mut FeatureComparison<'_>, old: &[GoldenTag], new: &[GoldenTag])
             }
         }
     }
+
     for golden in added {
         cx.report(
             &V018,
@@ -269,6 +281,7 @@ fn synthetic(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDe
             .iter()
             .any(|golden| golden.input.is_none() && golden.named_inputs(&[]).next().is_none())
     };
+
     let (rule, message) = match (before.map(shown), after.map(shown)) {
         (None, Some(added)) if has_readers() => (
             &V020,
@@ -281,6 +294,7 @@ fn synthetic(cx: &mut FeatureComparison<'_>, old: &ScenarioDef, new: &ScenarioDe
         }
         _ => return,
     };
+
     cx.report(
         rule,
         "",
@@ -354,6 +368,7 @@ pub(super) fn examples(
             }
         }
     }
+
     for example in new.iter().filter(|example| {
         !old.iter()
             .any(|other| other.title.value == example.title.value)

@@ -69,8 +69,10 @@ impl Repository {
             (None, None) if old_scope == new_scope => return Ok((Vec::new(), Vec::new())),
             sides => sides,
         };
+
         let (old, _) = self.blob_ids(&dirs, old, old_scope)?;
         let (new, skipped) = self.blob_ids(&dirs, new, new_scope)?;
+
         let mut changed = Vec::new();
         for (path, id) in &old {
             let new_id = new.get(path);
@@ -82,12 +84,14 @@ impl Repository {
                 });
             }
         }
+
         let added = new.iter().filter(|(path, _)| !old.contains_key(*path));
         changed.extend(added.map(|(path, id)| ChangedFile {
             path: Arc::clone(path),
             before: None,
             after: Some(Oid(*id)),
         }));
+
         changed.sort_unstable_by(|a, b| a.path.cmp(&b.path));
         Ok((changed, skipped))
     }
@@ -145,6 +149,7 @@ fn diff_snapshots(
             after: after.map(Oid),
         });
     };
+
     let [old, new] = sides;
     let manifests = [
         old.file(dirs, manifest::FILE)?,
@@ -153,10 +158,12 @@ fn diff_snapshots(
     if manifests[0] != manifests[1] {
         add(manifest::FILE, manifests);
     }
+
     let skipped = TreeDiffWalk::run(dirs, sides, scopes, |path, _, ids| {
         add(path, ids);
         ControlFlow::Continue(())
     })?;
+
     changed.sort_unstable_by(|a, b| a.path.cmp(&b.path));
     Ok((
         changed,

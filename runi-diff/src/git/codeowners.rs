@@ -105,6 +105,7 @@ impl CodeOwnersRule {
         {
             return None;
         }
+
         let (path, is_dir_only) = match pattern.strip_suffix('/') {
             Some(path) => (path, true),
             None => (pattern.as_str(), false),
@@ -115,6 +116,7 @@ impl CodeOwnersRule {
         if path.is_empty() && !is_dir_only {
             return None;
         }
+
         let glob = if is_anchored || path.is_empty() {
             path.to_owned()
         } else {
@@ -127,6 +129,7 @@ impl CodeOwnersRule {
             Some(glob).filter(|_| !is_dir_only),
             Some(contents).filter(|_| may_be_dir),
         ];
+
         let matcher = |glob: String| {
             // Braces are literal characters in these patterns.
             let glob = glob.replace('{', "[{]").replace('}', "[}]");
@@ -137,6 +140,7 @@ impl CodeOwnersRule {
                     .backslash_escape(false),
             )
         };
+
         Some(Self {
             matchers: globs.into_iter().flatten().filter_map(matcher).collect(),
             owners,

@@ -366,6 +366,7 @@ fn diff_decoded(old: &GitDir, new: &GitDir) -> Vec<EntryDiff> {
             (None, Some(_)) => Ordering::Greater,
             (None, None) => break,
         };
+
         let before = if order.is_le() {
             old_entries.next()
         } else {
@@ -376,6 +377,7 @@ fn diff_decoded(old: &GitDir, new: &GitDir) -> Vec<EntryDiff> {
         } else {
             None
         };
+
         let entries = [
             before.map(|(_, entry)| entry.clone()),
             after.map(|(_, entry)| entry.clone()),
@@ -388,6 +390,7 @@ fn diff_decoded(old: &GitDir, new: &GitDir) -> Vec<EntryDiff> {
             });
         }
     }
+
     let invalid = new.invalid.iter().map(|(escaped, entry)| EntryDiff {
         name: Err(escaped.clone()),
         entries: [None, Some(entry.clone())],

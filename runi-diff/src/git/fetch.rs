@@ -18,6 +18,7 @@ pub fn fetch(
 ) -> Result<(Repository, Commit), GitError> {
     let git = |args: &[&str]| run(directory, address, args);
     git(&["init", "--quiet", "--bare", "."])?;
+
     let name = match git(&[
         "fetch",
         "--quiet",
@@ -43,6 +44,7 @@ pub fn fetch(
         }
         Err(error) => return Err(error),
     };
+
     let id = git(&[
         "rev-parse",
         "--verify",
@@ -57,6 +59,7 @@ pub fn fetch(
             reason: format!("`{reference}` is a name there, and not a revision"),
         });
     }
+
     let repository = Repository::discover(directory)?;
     let commit = repository.resolve(id.trim())?;
     Ok((repository, commit))
@@ -71,6 +74,7 @@ fn run(directory: &Path, address: &str, args: &[&str]) -> Result<String, GitErro
         address: address.to_owned(),
         reason,
     };
+
     let mut git = Command::new("git");
     // Other transports run any program, or wait for ever.
     git.args(args)
@@ -85,6 +89,7 @@ fn run(directory: &Path, address: &str, args: &[&str]) -> Result<String, GitErro
     ] {
         git.env_remove(variable);
     }
+
     let done = git
         .output()
         .map_err(|error| failed(format!("`git` cannot be started: {error}")))?;
@@ -98,5 +103,6 @@ fn run(directory: &Path, address: &str, args: &[&str]) -> Result<String, GitErro
             .unwrap_or("unknown revision");
         return Err(failed(reason.trim_start_matches("fatal: ").to_owned()));
     }
+
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }

@@ -25,6 +25,7 @@ impl DirBuilder {
     fn add(&mut self, path: &[u8], entry: TreeEntry) {
         let mut dir = self;
         let mut parts = path.split(|byte| *byte == b'/').peekable();
+
         while let Some(part) = parts.next() {
             let is_last = parts.peek().is_none();
             match valid_name(part) {
@@ -66,6 +67,7 @@ impl Repository {
                 prefix: self.prefix.clone(),
             });
         };
+
         let mut top = DirBuilder::default();
         let mut unmerged = Vec::new();
         for entry in index
@@ -84,6 +86,7 @@ impl Repository {
             if !matches!(stage, Stage::Unconflicted | Stage::Ours) {
                 continue;
             }
+
             let path: &[u8] = path;
             match entry.mode {
                 Mode::FILE | Mode::FILE_EXECUTABLE => top.add(path, TreeEntry::File(entry.id)),
@@ -101,10 +104,12 @@ impl Repository {
                 }
             }
         }
+
         unmerged.dedup();
         if !unmerged.is_empty() {
             return Err(GitError::Unmerged { paths: unmerged });
         }
+
         let snapshot = TreeSnapshot {
             top: Some(DirRef::Memory(Arc::new(top.build()?))),
             prefix: self.prefix.clone(),
@@ -127,6 +132,7 @@ impl Repository {
         if sparse_dirs.peek().is_none() {
             return Ok(None);
         }
+
         let mut top = DirBuilder::default();
         for entry in sparse_dirs {
             let path: &[u8] = entry.path(index);
@@ -135,6 +141,7 @@ impl Repository {
                 TreeEntry::Dir(DirRef::Object(entry.id)),
             );
         }
+
         Ok(Some(TreeSnapshot {
             top: Some(DirRef::Memory(Arc::new(top.build()?))),
             prefix: self.prefix.clone(),

@@ -81,6 +81,7 @@ impl Repository {
             .odb
             .with(|repo| repo.shallow_commits())
             .map_err(|error| unreadable(&error))?;
+
         let parent = |path: &String| {
             self.repository_path(path)
                 .rsplit_once('/')
@@ -94,6 +95,7 @@ impl Repository {
                 .collect(),
             Subject::Paths(paths) => paths.iter().map(parent).collect(),
         };
+
         let mut log = CommitLog {
             repository: self.clone(),
             dirs: DirReader::new(Arc::clone(&self.odb)),
@@ -213,6 +215,7 @@ impl CommitLog {
                 None => Ok(new.iter().all(Option::is_none)),
             };
         };
+
         let snapshot = |tree: Option<gix::ObjectId>| TreeSnapshot {
             top: tree.map(DirRef::Object),
             prefix: self.repository.prefix.clone(),
@@ -227,6 +230,7 @@ impl CommitLog {
         if manifest(&before)? != manifest(&after)? {
             return Ok(false);
         }
+
         let mut is_same = true;
         let visit = |_: &str, _, _: [Option<gix::ObjectId>; 2]| {
             is_same = false;

@@ -56,6 +56,7 @@ impl Repository {
         };
         let root = workspace_root.canonicalize().map_err(|_| not_found())?;
         check_git_files(&root)?;
+
         let options = || {
             upwards::Options {
                 match_ceiling_dir_or_error: false,
@@ -65,6 +66,7 @@ impl Repository {
         };
         let (found, _) = gix::discover::upwards_opts(&root, options()).map_err(|_| not_found())?;
         let found_work_dir = found.into_repository_and_work_tree_directories().1;
+
         let limited = |options: gix::open::Options| {
             // A replacement would give a commit other files than its id promises.
             options.config_overrides([
@@ -80,6 +82,7 @@ impl Repository {
             limited(trust.full).permissions(permissions),
             limited(trust.reduced),
         );
+
         let shared = gix::ThreadSafeRepository::discover_opts(&root, options(), trust)
             .map_err(|error| unreadable(&error))?;
         let repo = shared.to_thread_local();
@@ -90,12 +93,14 @@ impl Repository {
         if repo.git_dir_trust() != gix::sec::Trust::Full {
             return Err(GitError::NotOwned { path });
         }
+
         let git_dir = repo
             .git_dir()
             .canonicalize()
             .map_err(|error| GitError::Unreadable {
                 reason: error.to_string(),
             })?;
+
         let (root, prefix) = match repo.workdir() {
             // `.git` contains git's own files, although it is inside the working copy's directory.
             Some(_) if root.starts_with(&git_dir) => return Err(GitError::NoWorkingCopy { path }),
@@ -128,6 +133,7 @@ impl Repository {
             None if root == git_dir => (None, String::new()),
             None => return Err(GitError::NoWorkingCopy { path }),
         };
+
         Ok(Self {
             odb: Arc::new(Odb::new(shared)),
             root,

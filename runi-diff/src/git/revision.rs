@@ -65,6 +65,7 @@ impl Repository {
                 return Err(unknown_revision(repo, revision));
             }
             check_tag(repo, without_suffix(revision))?;
+
             let hint = Some(parse::ObjectKindHint::Committish);
             let spec = Spec::from_bstr(
                 revision,
@@ -75,6 +76,7 @@ impl Repository {
                 },
             )
             .map_err(|error| explain_failure(repo, revision, &error))?;
+
             let id = spec.single().ok_or_else(|| GitError::NotACommit {
                 revision: revision.to_owned(),
                 found: "a range".to_owned(),
@@ -129,6 +131,7 @@ impl Repository {
                 name.to_owned()
             }
         };
+
         let Some((before, after, is_symmetric)) = split_range(text) else {
             return Ok(RevisionRange {
                 base: self.resolve(text)?,
@@ -137,6 +140,7 @@ impl Repository {
                 head_name: None,
             });
         };
+
         let (base_name, head_name) = (side(before), side(after));
         let (base, head) = (self.resolve(&base_name)?, self.resolve(&head_name)?);
         if is_symmetric {
@@ -149,6 +153,7 @@ impl Repository {
                 head_name: Some(head_name),
             });
         }
+
         Ok(RevisionRange {
             base,
             base_name,
@@ -171,6 +176,7 @@ impl Repository {
                 return Err(GitError::Unborn { branch });
             }
         }
+
         self.odb.with(|repo| {
             let remotes: Vec<String> = repo
                 .remote_names()
@@ -181,6 +187,7 @@ impl Repository {
                 .iter()
                 .find(|name| *name == "origin")
                 .or_else(|| remotes.first().filter(|_| remotes.len() == 1));
+
             let mut wanted: Vec<String> = remote
                 .iter()
                 .map(|remote| format!("refs/remotes/{remote}/HEAD"))
@@ -201,6 +208,7 @@ impl Repository {
                 );
                 wanted.push(format!("refs/heads/{name}"));
             }
+
             for name in &wanted {
                 // A remote's `HEAD` may point to a deleted branch, and the configured name may be invalid.
                 let Ok(Some(reference)) = repo.try_find_reference(name.as_str()) else {
@@ -215,6 +223,7 @@ impl Repository {
                     return Ok(branch);
                 }
             }
+
             let platform = repo.references().map_err(|error| unreadable(&error))?;
             let mut branches = platform
                 .local_branches()
@@ -228,6 +237,7 @@ impl Repository {
                     return Ok(branch);
                 }
             }
+
             Err(GitError::NoDefaultBranch {
                 remote: remote.or(remotes.first()).cloned(),
             })
@@ -259,9 +269,11 @@ fn check_tag(repo: &gix::Repository, name: &str) -> Result<(), GitError> {
                 .detach(),
         )
     };
+
     let Some(tagged) = target(&format!("refs/tags/{name}")).filter(|_| name != "HEAD") else {
         return Ok(());
     };
+
     let branches = ["heads", "remotes", "remotes/origin"]
         .map(|kind| format!("refs/{kind}/{name}"))
         .into_iter();
@@ -290,6 +302,7 @@ fn explain_failure(repo: &gix::Repository, revision: &str, error: &gix::Error) -
             candidates,
         };
     }
+
     let base = without_suffix(revision);
     if base == "HEAD"
         && let Ok(head) = repo.head()
@@ -310,6 +323,7 @@ fn explain_failure(repo: &gix::Repository, revision: &str, error: &gix::Error) -
             what: format!("`{revision}`"),
         };
     }
+
     GitError::UnknownRevision {
         revision: revision.to_owned(),
         similar: Vec::new(),
@@ -362,6 +376,7 @@ pub(super) fn read_commit(
         .try_find_object(id)
         .map_err(|error| damaged(&error))?
         .ok_or_else(|| missing_commit(repo, id, revision))?;
+
     let object = if object.kind == Kind::Tag {
         object.peel_tags_to_end().map_err(|error| {
             if error.is_not_found() {
@@ -373,6 +388,7 @@ pub(super) fn read_commit(
     } else {
         object
     };
+
     if object.kind != Kind::Commit {
         let found = if object.kind == Kind::Tree {
             "a directory"
@@ -384,17 +400,20 @@ pub(super) fn read_commit(
             found: found.to_owned(),
         });
     }
+
     let id = object.id;
     if gix::objs::compute_hash(id.kind(), Kind::Commit, &object.data).ok() != Some(id) {
         return Err(GitError::Damaged {
             reason: format!("the content of {id} does not match this id"),
         });
     }
+
     let decoded = gix::objs::CommitRef::from_bytes(&object.data, id.kind())
         .map_err(|error| damaged(&error))?;
     let author = decoded.author().map_err(|error| damaged(&error))?;
     // The time only affects the order of commits, so an invalid one is not an error.
     let time = decoded.time().unwrap_or_default();
+
     Ok(Commit {
         id: Oid(id),
         parents: decoded.parents().map(Oid).collect(),

@@ -43,12 +43,14 @@ impl TagVersion {
             c.is_ascii_digit()
                 && !previous.is_some_and(|previous| previous.is_ascii_digit() || previous == '.')
         });
+
         for (at, _) in starts {
             let (package, text) = name.split_at(at);
             let package = package.strip_suffix(['v', 'V']).unwrap_or(package);
             if !(package.is_empty() || package.ends_with(['/', '@', '-', '_'])) {
                 continue;
             }
+
             let (numbers, pre_release) = text.split_once('-').unwrap_or((text, ""));
             if let Ok(version) = numbers.parse() {
                 return Some(Self {
@@ -58,6 +60,7 @@ impl TagVersion {
                 });
             }
         }
+
         None
     }
 }
@@ -120,6 +123,7 @@ impl Repository {
                     });
                 }
             }
+
             tags.sort_by(|a, b| {
                 (a.version.is_none(), &a.version, &a.name).cmp(&(
                     b.version.is_none(),

@@ -76,6 +76,7 @@ pub(super) fn summarize(
         dirs: Vec::new(),
         entries: 0,
     };
+
     for entry in TreeRefIter::from_bytes(tree, hash) {
         let entry = entry.map_err(|_| damaged())?;
         summary.entries += 1;
@@ -89,6 +90,7 @@ pub(super) fn summarize(
             summary.has_file |= entry.mode.is_blob();
         }
     }
+
     Ok(summary)
 }
 
@@ -152,6 +154,7 @@ pub(super) fn diff(
         old.get(start..).unwrap_or_default(),
         new.get(start..).unwrap_or_default(),
     ];
+
     let mut last: [Option<EntryRef<'_>>; 2] = [None, None];
     let mut differences = Vec::new();
     while rest[0] != rest[1] {
@@ -162,6 +165,7 @@ pub(super) fn diff(
             (None, Some(_)) => Ordering::Greater,
             (None, None) => break,
         };
+
         // Take the entry that comes first, or both if they have the same name.
         let taken = [old.filter(|_| order.is_le()), new.filter(|_| order.is_ge())];
         for ((taken, last), rest) in taken.iter().zip(&mut last).zip(&mut rest) {
@@ -178,6 +182,7 @@ pub(super) fn diff(
             *last = Some(*entry);
             *rest = *after;
         }
+
         let entries = taken.map(|taken| taken.map(|(entry, _)| entry));
         if let [Some(old), Some(new)] = &entries
             && old.oid == new.oid
@@ -185,6 +190,7 @@ pub(super) fn diff(
         {
             continue;
         }
+
         let Some(entry) = entries[0].or(entries[1]) else {
             continue;
         };
@@ -194,5 +200,6 @@ pub(super) fn diff(
             entries: entries.map(|entry| entry.as_ref().map(tree_entry)),
         });
     }
+
     Ok(differences)
 }

@@ -26,6 +26,7 @@ pub(super) fn check_git_files(root: &Path) -> Result<(), GitError> {
             };
             let [own, common] = git_directories(directory).ok_or_else(not_git)?;
             check_git_directory(&own)?;
+
             let is_worktree = || {
                 Some(
                     own.canonicalize().ok()?.parent()?
@@ -44,6 +45,7 @@ pub(super) fn check_git_files(root: &Path) -> Result<(), GitError> {
             check_git_directory(&common)?;
         }
     }
+
     Ok(())
 }
 
@@ -68,6 +70,7 @@ fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Resu
         if kind.is_dir() || (kind.is_file() && max_size.is_none()) {
             continue;
         }
+
         let Ok(found) = path.metadata() else { continue };
         if is_special(found.file_type())
             || (found.is_file() && max_size.is_some_and(|max_size| found.len() > max_size))
@@ -76,6 +79,7 @@ fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Resu
                 reason: format!("`{}` is too large or not a regular file", path.display()),
             });
         }
+
         // An error message could contain a part of a file that is not git's.
         if kind.is_symlink() && found.is_file() && !is_in_git_directory(&path) {
             return Err(GitError::Unreadable {
@@ -86,6 +90,7 @@ fn check_files(directory: &Path, recursive: bool, max_size: Option<u64>) -> Resu
             });
         }
     }
+
     Ok(())
 }
 

@@ -91,6 +91,7 @@ impl TreeSnapshot {
         let Some(top) = &self.top else {
             return Ok(None);
         };
+
         let mut ignore_files = vec![ignore_file_ids(dirs, top)?];
         let mut inherited = rules(None, dirs, ignore_files[0], "")?;
         let mut entry = TreeEntry::Dir(top.clone());
@@ -102,6 +103,7 @@ impl TreeSnapshot {
             let Some(next) = dirs.entry(dir, part)? else {
                 return Ok(None);
             };
+
             current = join(&current, part);
             if let TreeEntry::Dir(dir) = &next {
                 let ids = ignore_file_ids(dirs, dir)?;
@@ -110,6 +112,7 @@ impl TreeSnapshot {
             }
             entry = next;
         }
+
         Ok(Some(EntryWithRules {
             entry,
             rules: inherited,
@@ -172,6 +175,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
         {
             return Ok(Vec::new());
         }
+
         let mut walk = Self {
             dirs,
             prefix,
@@ -182,12 +186,14 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
             is_stopped: false,
             skipped: Vec::new(),
         };
+
         for root in roots(scopes) {
             walk.root(sides, root)?;
             if walk.is_stopped {
                 break;
             }
         }
+
         walk.skipped.sort_unstable();
         walk.skipped.dedup();
         Ok(walk.skipped)
@@ -201,6 +207,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
         ];
         let same_rules =
             matches!(&found, [Some(old), Some(new)] if old.ignore_files == new.ignore_files);
+
         let mut files = [None, None];
         let mut dirs = [None, None];
         for (side, found) in found.into_iter().enumerate() {
@@ -215,6 +222,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
                 TreeEntry::Submodule => self.skip(side, root, SkipReason::Submodule),
             }
         }
+
         self.file(root, files);
         self.dir(&dirs, same_rules, root, 0)
     }
@@ -265,6 +273,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
         {
             return Ok(());
         }
+
         let differences = if can_skip_equal {
             self.dirs.diff([old, new])?
         } else {
@@ -274,6 +283,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
             merge_by_name(differences)
         };
         self.budget.spend(differences.len(), depth)?;
+
         for EntryDiff { name, entries } in &differences {
             match name {
                 Ok(name) => self.entry(sides, same_rules, &join(path, name), entries, depth)?,
@@ -283,6 +293,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
                 break;
             }
         }
+
         Ok(())
     }
 
@@ -307,6 +318,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
         let mut files = [None, None];
         let mut dirs = [None, None];
         let mut ignore_files = [IgnoreFileIds::default(); 2];
+
         for (side, (parent, entry)) in parents.iter().zip(entries).enumerate() {
             let (Some(parent), Some(entry)) = (parent, entry) else {
                 continue;
@@ -334,6 +346,7 @@ impl<'w, F: ChangeVisitor> TreeDiffWalk<'w, F> {
                 TreeEntry::File(_) | TreeEntry::Dir(_) | TreeEntry::Link => {}
             }
         }
+
         self.file(path, files);
         if self.is_stopped || dirs.iter().all(Option::is_none) {
             return Ok(());
@@ -365,6 +378,7 @@ fn merge_by_name(differences: Vec<EntryDiff>) -> Vec<EntryDiff> {
             }),
         }
     }
+
     merged
         .into_iter()
         .map(|(name, entries)| EntryDiff {

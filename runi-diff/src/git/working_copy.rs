@@ -44,6 +44,7 @@ impl Repository {
             repository: self,
             root,
         };
+
         let tree = WorkingCopy::new(root);
         let files = tree.list(scope).map_err(|error| unreadable(".", &error))?;
         let submodules = comparison.submodules();
@@ -54,6 +55,7 @@ impl Repository {
                 .any(|submodule| path.starts_with(submodule))
         });
         paths.push(manifest::FILE.into());
+
         let ids: Result<Vec<_>, GitError> = paths
             .into_par_iter()
             .map(|path| Ok((comparison.blob_id(&path)?, path)))
@@ -62,6 +64,7 @@ impl Repository {
             .into_iter()
             .filter_map(|(id, path)| Some((path, id?)))
             .collect();
+
         for (path, id) in self.sparse_files(dirs, scope)? {
             ids.entry(path).or_insert(id);
         }
@@ -104,6 +107,7 @@ impl IndexComparison<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(unreadable(path, &error)),
         };
+
         let hash = |bytes: &[u8]| {
             gix::objs::compute_hash(self.hash, Kind::Blob, bytes).map_err(|error| {
                 GitError::Unreadable {
@@ -111,6 +115,7 @@ impl IndexComparison<'_> {
                 }
             })
         };
+
         let Some((indexed_id, indexed_stat)) = self.indexed(path) else {
             return hash(&self.read(path)).map(Some);
         };
@@ -123,6 +128,7 @@ impl IndexComparison<'_> {
         if is_unchanged && !is_racy {
             return Ok(Some(indexed_id));
         }
+
         let bytes = self.read(path);
         let id = hash(&bytes)?;
         let has_same_lines =

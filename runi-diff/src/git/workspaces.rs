@@ -36,6 +36,7 @@ impl GitTree {
         let Some(top) = &self.snapshot.top else {
             return found;
         };
+
         let mut open: Vec<(DirRef, String, Option<Arc<IgnoreRules>>)> =
             vec![(top.clone(), String::new(), None)];
         let mut entries = 0_usize;
@@ -45,11 +46,13 @@ impl GitTree {
                 found.is_partial = true;
                 continue;
             };
+
             entries = entries.saturating_add(summary.entries);
             if entries > MAX_ENTRIES {
                 found.is_partial = true;
                 break;
             }
+
             if summary.has_file && !rules.is_ignored(&join(&path, manifest::FILE), false) {
                 found.directories.insert(path.clone());
             }
@@ -57,6 +60,7 @@ impl GitTree {
                 found.is_partial |= !summary.dirs.is_empty();
                 continue;
             }
+
             for (name, dir) in summary.dirs {
                 let path = join(&path, &name);
                 if !rules.is_ignored(&path, true) {
@@ -64,6 +68,7 @@ impl GitTree {
                 }
             }
         }
+
         found
     }
 
@@ -137,6 +142,7 @@ impl WorkspaceDiscovery {
                 self.entries.fetch_add(entries(listing), Ordering::Relaxed) <= MAX_ENTRIES;
             is_small && (depth < MAX_DEPTH || listing.directories.is_empty())
         });
+
         let Some(listing) = listing else {
             return self.is_partial.store(true, Ordering::Relaxed);
         };
@@ -144,6 +150,7 @@ impl WorkspaceDiscovery {
         if depth > 0 && listing.has_git {
             return;
         }
+
         let is_manifest =
             |file: &&DirectoryFile| file.name == manifest::FILE && file.kind.is_file();
         if listing
@@ -155,6 +162,7 @@ impl WorkspaceDiscovery {
         {
             lock(&self.found).insert(path.to_owned());
         }
+
         listing
             .directories
             .par_iter()

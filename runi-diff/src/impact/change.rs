@@ -26,9 +26,11 @@ impl ImpactIndex<'_> {
         if !has_impact(change) {
             return Vec::new();
         }
+
         let name = &change.item.name;
         // The part of a change is a sink or a column of a sink, such as `trades.quantity`.
         let sink = || change.part.split('.').next().unwrap_or_default();
+
         match change.item.kind {
             ItemKind::Workspace => Vec::new(),
             // The change affects only producers: sinks that write the data, and sources that check it.
@@ -178,6 +180,7 @@ impl ImpactIndex<'_> {
                 }
             }
         }
+
         self.follow(start, true, 1, &mut hits);
         sorted(hits)
     }

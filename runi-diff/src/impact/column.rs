@@ -19,6 +19,7 @@ impl ImpactIndex<'_> {
                         .is_some_and(|binding| binding.contract.name == of)
             })
         };
+
         let (mut sources, mut exists) = (Vec::new(), false);
         for (at, plan) in self.own_plans() {
             for (index, node) in plan.pipeline.nodes.iter().enumerate() {
@@ -28,6 +29,7 @@ impl ImpactIndex<'_> {
                         .then_some((at, index)),
                 );
             }
+
             for sink in plan
                 .pipeline
                 .sinks
@@ -40,6 +42,7 @@ impl ImpactIndex<'_> {
                 }
             }
         }
+
         (exists || !sources.is_empty()).then(|| {
             self.with_selected_outputs(self.source_hits(
                 of.unwrap_or_default(),
@@ -61,12 +64,14 @@ impl ImpactIndex<'_> {
         let mut open: VecDeque<_> = conditions
             .filter_map(|hit| Some((*plans.get(&hit.scenario)?, hit.line, hit.distance)))
             .collect();
+
         // Outputs that get its values are listed already.
         let listed: BTreeSet<_> = hits
             .iter()
             .filter_map(|hit| Some((hit.scenario.clone(), hit.sink.clone()?)))
             .collect();
         let (mut hits, mut seen) = (BTreeSet::from_iter(hits), BTreeSet::new());
+
         while let Some((at, line, distance)) = open.pop_front() {
             let Some(plan) = self.plans.get(at) else {
                 continue;
@@ -86,6 +91,7 @@ impl ImpactIndex<'_> {
                 }));
             }
         }
+
         sorted(hits)
     }
 }

@@ -158,6 +158,7 @@ mod tests {
                 "{a:?} {b:?}"
             );
         }
+
         assert!(DataPath::new("a", "../b/out/x.csv").is_none());
     }
 

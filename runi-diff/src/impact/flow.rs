@@ -87,6 +87,7 @@ pub(super) fn flow(
             }
             NodeKind::Query(query) => stage.query(query, pipeline, node, &by_node),
         };
+
         // A contract on a stage reads all of its fields.
         for field in node
             .contract
@@ -100,6 +101,7 @@ pub(super) fn flow(
         }
         by_node.push(lineage);
     }
+
     for check in &pipeline.checks {
         if let (Some(lineage), Some(node)) = (
             by_node.get(check.input.index()),
@@ -119,6 +121,7 @@ pub(super) fn flow(
             );
         }
     }
+
     for (index, sink) in pipeline.sinks.iter().enumerate() {
         let (Some(lineage), Some(node)) = (
             by_node.get(sink.input.index()),
@@ -135,6 +138,7 @@ pub(super) fn flow(
             };
             stage.condition(sql, &node.schema, &pipeline.variables, lineage);
         }
+
         let written = sink
             .columns
             .iter()
@@ -144,6 +148,7 @@ pub(super) fn flow(
             flow.sinks.insert(index, written);
         }
     }
+
     flow
 }
 
@@ -165,6 +170,7 @@ impl StageReads<'_> {
                     && read.source == *source
                     && read.origin.line == self.origin.line
             };
+
             match self.reads.iter_mut().find(is_same) {
                 Some(read) => {
                     read.influence = match (read.influence, influence) {
@@ -235,6 +241,7 @@ impl StageReads<'_> {
                 Some((lineage.get(&column)?.clone(), column, influence))
             }));
         }
+
         for action in &rows.actions {
             match action {
                 RowAction::Assign(list) => {
@@ -276,9 +283,11 @@ impl StageReads<'_> {
                 }
             }
         }
+
         for condition in &rows.then {
             self.condition(&condition.sql, &schema, &rows.bindings, &lineage);
         }
+
         lineage
     }
 
@@ -297,11 +306,13 @@ impl StageReads<'_> {
                 self.read(lineage, &column, Some(influence));
                 add_sources(&mut sources, lineage.get(&column), influence);
             }
+
             let typed = self.engine.expr(sql, schema, &rows.bindings).ok();
             if !rows.when.is_empty() {
                 // Rows that the guard excludes keep their old value.
                 add_sources(&mut sources, lineage.get(target), Influence::Transformation);
             }
+
             // As in the checks, a condition on the column itself says nothing more about its value.
             let keeps_nulls = typed
                 .as_ref()
@@ -317,6 +328,7 @@ impl StageReads<'_> {
             {
                 add_sources(&mut sources, Some(guard), influence.then(condition));
             }
+
             let old_type = schema.get(target).map(|column| column.ty.clone());
             let ty = old_type
                 .or_else(|| typed.map(|typed| typed.ty))
@@ -330,6 +342,7 @@ impl StageReads<'_> {
                 sources,
             ));
         }
+
         for (column, sources) in assigned {
             lineage.insert(column.name.clone(), sources);
             match schema
@@ -341,6 +354,7 @@ impl StageReads<'_> {
                 None => schema.columns.push(column),
             }
         }
+
         lineage.retain(|_, sources| !sources.is_empty());
     }
 
@@ -358,6 +372,7 @@ impl StageReads<'_> {
             read.and_then(|(_, node)| by_node.get(node.index()))
                 .unwrap_or(&empty)
         };
+
         if query
             .views
             .iter()
@@ -365,6 +380,7 @@ impl StageReads<'_> {
         {
             return ViewLineage::new();
         }
+
         let views = query.views.iter().filter_map(|(view, node)| {
             Some((
                 view.clone(),
@@ -373,6 +389,7 @@ impl StageReads<'_> {
         });
         let views: Vec<(String, Schema)> = views.collect();
         let mut output = ViewLineage::new();
+
         let Ok(typed) = self.engine.query(&query.sql, &views, &query.bindings) else {
             // Without types, assume that every output column depends on every input column.
             let mut all = UpstreamColumns::new();
@@ -388,9 +405,11 @@ impl StageReads<'_> {
                 .map(|column| (column.to_owned(), all.clone()))
                 .collect();
         };
+
         for (column, _) in &typed.row_influences {
             self.read(view_lineage(&column.view), &column.column, None);
         }
+
         for column in &typed.columns {
             let mut sources = UpstreamColumns::new();
             for (read, how) in &column.from {
@@ -411,9 +430,11 @@ impl StageReads<'_> {
                 output.insert(column.name.clone(), sources);
             }
         }
+
         for condition in &query.then {
             self.condition(&condition.sql, &node.schema, &query.bindings, &output);
         }
+
         output
     }
 }

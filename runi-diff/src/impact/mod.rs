@@ -143,6 +143,7 @@ impl<'a> ImpactIndex<'a> {
                     NodeKind::Rows(_) | NodeKind::Query(_) => {}
                 }
             }
+
             for (index, sink) in pipeline
                 .sinks
                 .iter()
@@ -153,6 +154,7 @@ impl<'a> ImpactIndex<'a> {
                     DataPath::new(directory, &sink.location.path).map(|path| (path, (plan, index))),
                 );
             }
+
             self.plans.push(IndexedPlan {
                 package,
                 directory,
@@ -207,6 +209,7 @@ impl<'a> ImpactIndex<'a> {
                 .or_default()
                 .insert(position.1, lineage);
         }
+
         // Other sources may reference these columns in their contracts.
         for (_, plan) in self.own_plans() {
             for (node, source) in plan.pipeline.sources() {
@@ -225,6 +228,7 @@ impl<'a> ImpactIndex<'a> {
                 }
             }
         }
+
         self.follow(start, columns.is_empty(), 0, &mut hits);
         sorted(hits)
     }
@@ -271,6 +275,7 @@ impl<'a> ImpactIndex<'a> {
                 .as_ref()
                 .is_some_and(|binding| binding.contract.name == contract)
         };
+
         let mut hits = BTreeSet::new();
         for (plan, sink) in own_sinks
             .filter(|(_, sink)| has_contract(sink))
@@ -288,6 +293,7 @@ impl<'a> ImpactIndex<'a> {
                 hits.insert(sink_hit);
                 continue;
             }
+
             let is_written = |column: &&String| {
                 sink.columns
                     .iter()
@@ -303,6 +309,7 @@ impl<'a> ImpactIndex<'a> {
                 });
             }
         }
+
         sorted(hits)
     }
 
@@ -337,6 +344,7 @@ impl<'a> ImpactIndex<'a> {
                 let Some(plan) = self.plans.get(plan_index) else {
                     continue;
                 };
+
                 // Skip columns that were already followed on a shorter path or in a cycle.
                 for (node, lineage) in &mut nodes {
                     for (column, sources) in lineage.iter_mut() {
@@ -350,6 +358,7 @@ impl<'a> ImpactIndex<'a> {
                 if nodes.is_empty() {
                     continue;
                 }
+
                 let flow = if whole_rows {
                     if distance > 0 {
                         let origins = nodes
@@ -364,6 +373,7 @@ impl<'a> ImpactIndex<'a> {
                     self.add_hits(plan, &flow, distance, hits);
                     flow
                 };
+
                 for (sink, columns) in &flow.sinks {
                     let Some(sink) = plan.pipeline.sinks.get(*sink) else {
                         continue;
@@ -376,6 +386,7 @@ impl<'a> ImpactIndex<'a> {
                     }
                 }
             }
+
             current = next;
             distance += 1;
         }
@@ -386,6 +397,7 @@ impl<'a> ImpactIndex<'a> {
         let Some(path) = DataPath::new(writer.directory, &sink.location.path) else {
             return Vec::new();
         };
+
         let exact = self.by_path.get(path.as_str()).into_iter().flatten();
         // A source can read the directory in which the file is, or some of the partitions of the output.
         let has_file = |reader: &&PlanPosition| {
@@ -396,6 +408,7 @@ impl<'a> ImpactIndex<'a> {
             .filter_map(|parent| self.by_path.get(parent))
             .flatten()
             .filter(has_file);
+
         let directory = format!("{}/", path.as_str());
         let below = self
             .by_path
@@ -406,6 +419,7 @@ impl<'a> ImpactIndex<'a> {
             .by_glob
             .iter()
             .filter(|(glob, _)| glob.overlaps(&path) || glob.as_str().starts_with(&directory));
+
         exact
             .chain(above)
             .chain(below)
@@ -429,6 +443,7 @@ impl<'a> ImpactIndex<'a> {
                 &data_path::join(plan.directory, &origin.path),
             ),
         };
+
         Hit {
             scenario: plan.pipeline.scenario.clone(),
             path,
@@ -456,6 +471,7 @@ impl<'a> ImpactIndex<'a> {
                 ..hit
             });
         }
+
         for (sink, columns) in &flow.sinks {
             let Some(sink) = plan.pipeline.sinks.get(*sink) else {
                 continue;

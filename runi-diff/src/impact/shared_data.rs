@@ -10,6 +10,7 @@ impl<'a> ImpactIndex<'a> {
         if self.external_sources.is_empty() {
             return Vec::new();
         }
+
         let mut paths = self.source_paths(contract);
         for (_, plan) in self.own_plans() {
             let sinks = plan
@@ -26,6 +27,7 @@ impl<'a> ImpactIndex<'a> {
                 sinks.filter_map(|sink| DataPath::new(plan.directory, &sink.location.path)),
             );
         }
+
         let shared = self
             .external_sources
             .iter()

@@ -40,6 +40,7 @@ impl CompatibilityJudge<'_> {
         } else {
             (self.owners)(path)
         };
+
         for (accept, place) in accepts {
             // These accept a finding of `runi test --properties`.
             let is_property = runi_model::diagnostics::properties::ALL
@@ -70,6 +71,7 @@ impl CompatibilityJudge<'_> {
                 ));
             }
         }
+
         valid
     }
 }

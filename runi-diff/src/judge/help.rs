@@ -64,6 +64,7 @@ pub(super) fn help(change: &ItemChange) -> String {
         "X005" | "X006" => "run `runi contract bump`".to_owned(),
         _ => String::new(),
     };
+
     if !specific.is_empty() {
         return specific;
     }

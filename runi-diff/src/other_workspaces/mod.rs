@@ -111,10 +111,12 @@ impl WorkspaceSearch<'_> {
         let Some(repository) = self.repository else {
             return result;
         };
+
         let wanted = WantedPaths::new(own, repository.prefix(), self.contracts);
         if wanted.is_empty() {
             return result;
         }
+
         let workspaces = self.files.workspaces();
         let packages = packages::find(&self.side.manifest, repository, &workspaces.directories);
         if workspaces.is_partial {
@@ -125,10 +127,12 @@ impl WorkspaceSearch<'_> {
         if others.is_empty() {
             return result;
         }
+
         let mut own = SearchedWorkspace::own(self.side, repository.prefix(), self.seeds, own);
         let mut others = self.follow(&mut own, others, wanted, &mut result.problems);
         result.own = own.take_new_pipelines();
         result.problems.extend(own.take_problems());
+
         packages::set_names(&mut others, &packages);
         for mut workspace in others {
             result.problems.extend(workspace.take_problems());
@@ -140,6 +144,7 @@ impl WorkspaceSearch<'_> {
                 });
             }
         }
+
         result
     }
 
@@ -163,6 +168,7 @@ impl WorkspaceSearch<'_> {
             .map(|path| path.as_str().to_owned())
             .collect();
         let (mut wanted, mut is_first) = (start, true);
+
         while !wanted.is_empty() {
             let reachable: Vec<String> = unopened
                 .iter()
@@ -184,6 +190,7 @@ impl WorkspaceSearch<'_> {
                 );
                 opened.insert(directory, workspace);
             }
+
             let mut outputs = Vec::new();
             for workspace in opened.values_mut() {
                 if workspace.select_features(&wanted) {
@@ -196,12 +203,14 @@ impl WorkspaceSearch<'_> {
                 own.plan(options, self.broken);
                 outputs.extend(own.new_outputs(&mut followed));
             }
+
             wanted = WantedPaths {
                 read: outputs,
                 written: Vec::new(),
             };
             is_first = false;
         }
+
         opened.into_values().collect()
     }
 }

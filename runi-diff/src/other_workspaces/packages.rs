@@ -32,6 +32,7 @@ pub(super) fn find(
             names.entry(directory).or_insert_with(|| name.clone());
         }
     }
+
     names
 }
 

@@ -63,6 +63,7 @@ impl SearchedWorkspace {
             version: version.to_owned(),
             ..Self::default()
         };
+
         let Some(tree) = files else { return workspace };
         let bytes = match tree.read(manifest::FILE) {
             Ok(bytes) => bytes,
@@ -77,6 +78,7 @@ impl SearchedWorkspace {
                 return workspace;
             }
         };
+
         let mut side = DiffSide::with_manifest(tree, SideInfo::default(), &bytes);
         workspace.name = display_name(&side.manifest.name, directory);
         side.info.name.clone_from(&workspace.name);
@@ -91,6 +93,7 @@ impl SearchedWorkspace {
             );
             return workspace;
         }
+
         workspace.environment = side.environment();
         workspace.side = Some(side);
         workspace
@@ -120,6 +123,7 @@ impl SearchedWorkspace {
         if !wanted.any_reachable_from(&self.directory) {
             return false;
         }
+
         self.load_features();
         let planned = self.pipelines.iter().map(|plan| plan.origin.path.as_str());
         let followed: BTreeSet<&str> = planned
@@ -132,6 +136,7 @@ impl SearchedWorkspace {
             .flatten()
             .filter(|(path, _)| !followed.contains(path.as_ref()))
             .collect();
+
         let filter = TextFilter::new(wanted, &self.environment);
         let selected: Vec<(String, bool)> = candidates
             .into_par_iter()
@@ -140,6 +145,7 @@ impl SearchedWorkspace {
                 Some((path.to_string(), self.reads_or_writes(path, text, wanted)?))
             })
             .collect();
+
         let mut has_new = false;
         for (path, reads) in selected {
             let paths = if reads {
@@ -182,6 +188,7 @@ impl SearchedWorkspace {
         let Some(side) = self.side.as_ref().filter(|_| self.features.is_none()) else {
             return;
         };
+
         let read = || -> io::Result<(Vec<Arc<str>>, Vec<FileText>)> {
             let paths = side.paths(Role::Feature)?;
             let texts = read_texts(side, paths.clone())?;
@@ -194,6 +201,7 @@ impl SearchedWorkspace {
                 return self.problem(manifest::FILE, &error.to_string().to_lowercase());
             }
         };
+
         let read: BTreeSet<&str> = texts.iter().map(|(path, _)| path.as_ref()).collect();
         let unread: Vec<&Arc<str>> = paths
             .iter()
@@ -210,6 +218,7 @@ impl SearchedWorkspace {
                 &format!("this file is not valid text or has more than {MAX_BYTES} bytes{more}"),
             );
         }
+
         self.features = Some(texts);
     }
 

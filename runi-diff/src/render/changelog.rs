@@ -23,6 +23,7 @@ pub fn changelog(diff: &Diff, version: &str, day: Option<&str>) -> String {
             Status::Removed => Some("Removed"),
             Status::Changed | Status::Moved => None,
         };
+
         // Consumers need not know that a version bump is missing. Findings against earlier versions are in the sections of those versions.
         let is_listed =
             |finding: &&Finding| finding.change.rule.id != X006.id && finding.against.is_none();
@@ -36,6 +37,7 @@ pub fn changelog(diff: &Diff, version: &str, day: Option<&str>) -> String {
                 .push(line(finding));
         }
     }
+
     let mut out = match day {
         Some(day) => format!("## [{version}] - {day}\n"),
         None => format!("## [{version}]\n"),
@@ -46,6 +48,7 @@ pub fn changelog(diff: &Diff, version: &str, day: Option<&str>) -> String {
         };
         let _ = write!(out, "\n### {subsection}\n\n{}\n", lines.join("\n"));
     }
+
     out
 }
 
@@ -58,6 +61,7 @@ pub fn insert_section(changelog: &str, section: &str) -> String {
             .map(str::to_owned)
     };
     let version = section.lines().next().and_then(heading);
+
     let lines: Vec<&str> = changelog.lines().collect();
     let starts: Vec<usize> = lines
         .iter()
@@ -68,6 +72,7 @@ pub fn insert_section(changelog: &str, section: &str) -> String {
     let existing = starts
         .iter()
         .position(|at| lines.get(*at).and_then(|line| heading(line)) == version);
+
     let (from, to) = match existing {
         Some(index) => (starts.get(index).copied(), starts.get(index + 1).copied()),
         None => {
@@ -82,10 +87,12 @@ pub fn insert_section(changelog: &str, section: &str) -> String {
         }
     };
     let (from, to) = (from.unwrap_or(lines.len()), to.unwrap_or(lines.len()));
+
     let (before, after) = (
         lines.get(..from).unwrap_or_default(),
         lines.get(to..).unwrap_or_default(),
     );
+
     let mut out = before.join("\n").trim_end().to_owned();
     if out.is_empty() {
         out.push_str("# Changelog");

@@ -27,6 +27,7 @@ pub fn github(diff: &Diff, prefix: &str) -> String {
             escape_github_property(&format!("{} {}", rule.id, rule.name))
         )
     };
+
     let locator = Locator::new(diff);
     let mut out = String::new();
     for (item, finding) in diff
@@ -54,6 +55,7 @@ pub fn github(diff: &Diff, prefix: &str) -> String {
             escape_github_text(&message(finding))
         );
     }
+
     for drift in &diff.drift {
         let Some(command) = command(&drift.decision()) else {
             continue;
@@ -73,6 +75,7 @@ pub fn github(diff: &Diff, prefix: &str) -> String {
             escape_github_text(&message)
         );
     }
+
     out.push_str(&render::github(
         &diff.all_problems(),
         &diff.sources_after,

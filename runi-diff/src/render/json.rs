@@ -27,6 +27,7 @@ fn diff_value(diff: &Diff) -> Value {
         errors,
         uncompared,
     } = DecisionCounts::new(diff);
+
     json!({
         "$schema": SCHEMA_ID,
         "version": 1,
@@ -73,6 +74,7 @@ fn finding_value(finding: &Finding, locator: &Locator<'_>) -> Value {
         Decision::Denied | Decision::Warned | Decision::Allowed => None,
     };
     let is_accepted = accepted.is_some();
+
     let mut value = json!({
         "rule": change.rule.id,
         "name": change.rule.name,
@@ -95,6 +97,7 @@ fn finding_value(finding: &Finding, locator: &Locator<'_>) -> Value {
         "evidence": finding.evidence,
         "against": finding.against,
     });
+
     // The schema does not allow `null` here.
     if let Some(object) = value.as_object_mut().filter(|_| !is_accepted) {
         object.shift_remove("accepted");

@@ -79,6 +79,7 @@ pub fn markdown(diff: &Diff, options: &Markdown) -> String {
         options,
         locator: Locator::new(diff),
     };
+
     let mut out = comment.header();
     let sections = [
         comment.failures(),
@@ -100,6 +101,7 @@ pub fn markdown(diff: &Diff, options: &Markdown) -> String {
         }
         out.push_str(&section);
     }
+
     out.push_str(&comment.footer());
     out
 }
@@ -117,6 +119,7 @@ impl PullRequestComment<'_> {
             mark,
             text: verdict,
         } = headline(self.diff);
+
         let mut parts: Vec<&str> = self
             .options
             .failures
@@ -129,8 +132,10 @@ impl PullRequestComment<'_> {
         if is_relevant {
             parts.push(&verdict);
         }
+
         let _ = writeln!(out, "### Runi: {mark} {}\n", parts.join("; "));
         let _ = writeln!(out, "{} → {}", side(&self.diff.base), side(&self.diff.head));
+
         let DecisionCounts {
             denied,
             warned,
@@ -152,6 +157,7 @@ impl PullRequestComment<'_> {
         if !counts.is_empty() {
             let _ = writeln!(out, "\n{}", counts.join(" · "));
         }
+
         let mut versions = self.versions();
         if !versions.is_empty() {
             let more = versions
@@ -164,6 +170,7 @@ impl PullRequestComment<'_> {
             };
             let _ = writeln!(out, "\nVersions: {}{more}", versions.join(", "));
         }
+
         out
     }
 
@@ -264,6 +271,7 @@ impl PullRequestComment<'_> {
             if out.is_empty() {
                 out.push_str("\n#### Source drift\n\n| Rule | Source | Contract | Difference |\n|---|---|---|---|\n");
             }
+
             let differences: Vec<String> = drift
                 .differences
                 .iter()
@@ -276,6 +284,7 @@ impl PullRequestComment<'_> {
             };
             let position = self.link(&drift.path, drift.line as usize);
             let source = code(&format!("{}.{}", drift.scenario, drift.source));
+
             let _ = writeln!(
                 out,
                 "| {mark}{} {} | {source}, {position}<br>{} | {} | {} |",
@@ -286,6 +295,7 @@ impl PullRequestComment<'_> {
                 differences.join("<br>")
             );
         }
+
         out
     }
 
@@ -304,9 +314,11 @@ impl PullRequestComment<'_> {
                 rows.push(row);
             }
         }
+
         if rows.is_empty() {
             return String::new();
         }
+
         let mut body = "| Change | Scenario | Reads | Writes |\n|---|---|---|---|\n".to_owned();
         body.extend(rows.iter().take(MAX_ROWS).map(String::as_str));
         add_hidden_count(&mut body, rows.len());
@@ -337,6 +349,7 @@ impl PullRequestComment<'_> {
             .package
             .as_ref()
             .map_or(String::new(), |package| format!(" in {}", code(package)));
+
         format!(
             "| {} {} | {}{package} | {}{stage}, {position} | {} |\n",
             code(finding.change.rule.id),
@@ -373,9 +386,11 @@ impl PullRequestComment<'_> {
                 }
             }
         }
+
         for unchecked in &self.diff.unchecked {
             let _ = writeln!(body, "- not checked: {}", text(unchecked));
         }
+
         if body.is_empty() {
             body
         } else {
@@ -402,9 +417,11 @@ impl PullRequestComment<'_> {
             .filter(|item| item.status == Status::Moved)
             .filter_map(moved)
             .collect();
+
         if findings.is_empty() && moved.is_empty() {
             return String::new();
         }
+
         let mut body = if findings.is_empty() {
             String::new()
         } else {
@@ -413,6 +430,7 @@ impl PullRequestComment<'_> {
         if !moved.is_empty() {
             let _ = writeln!(body, "\n{}", moved.join("\n"));
         }
+
         collapsed(
             &format!("Allowed changes ({})", findings.len() + moved.len()),
             &body,
@@ -453,6 +471,7 @@ impl PullRequestComment<'_> {
                 ),
                 None => String::new(),
             };
+
             let scenarios: BTreeSet<(Option<&str>, &str)> = finding
                 .impact
                 .iter()
@@ -466,6 +485,7 @@ impl PullRequestComment<'_> {
             let evidence = describe_evidence(finding)
                 .first()
                 .map_or(String::new(), |evidence| format!("<br>{}", text(evidence)));
+
             let _ = writeln!(
                 out,
                 "| {} {} | {}{position} | {}{evidence} | {} | {} | {affected} |",
@@ -477,6 +497,7 @@ impl PullRequestComment<'_> {
                 change.producer,
             );
         }
+
         add_hidden_count(&mut out, findings.len());
         out
     }

@@ -168,6 +168,7 @@ pub fn headline(diff: &Diff) -> DiffHeadline {
             plural(counts.warned as u64, "change")
         ));
     }
+
     let mark = match (diff.is_denied(), parts.is_empty()) {
         (true, _) => "❌",
         (false, false) => "⚠️",
@@ -242,6 +243,7 @@ pub fn describe_evidence(finding: &Finding) -> Vec<String> {
             1 => "; 1 was already rejected".to_owned(),
             rows => format!("; {} were already rejected", runi_model::text::number(rows)),
         };
+
         let (violating, rows) = (
             runi_model::text::number(evidence.violating),
             runi_model::text::number(evidence.rows),
@@ -255,6 +257,7 @@ pub fn describe_evidence(finding: &Finding) -> Vec<String> {
             evidence.location
         )
     };
+
     finding.evidence.iter().map(describe).collect()
 }
 

@@ -29,6 +29,7 @@ pub fn sarif(diff: &Diff, prefix: &str) -> String {
         .enumerate()
         .map(|(index, id)| (*id, index))
         .collect();
+
     let findings = diff
         .items
         .iter()
@@ -41,6 +42,7 @@ pub fn sarif(diff: &Diff, prefix: &str) -> String {
             .iter()
             .filter_map(|drift| drift_result(drift, &indexes)),
     );
+
     sarif_log(
         "runi diff",
         rules.values().map(|rule| rule_value(rule)).collect(),
@@ -90,6 +92,7 @@ fn finding_result(
     message.extend(describe_evidence(finding));
     message.extend(affected_workspaces(finding));
     message.extend(Some(finding.help.clone()).filter(|help| !help.is_empty()));
+
     let location = match locator.locate(finding) {
         Some(Location::After(span)) => {
             json!({ "artifactLocation": artifact_location(&span.path), "region": region(&span) })
@@ -108,6 +111,7 @@ fn finding_result(
             json!({ "artifactLocation": artifact_location(path), "region": { "startLine": 1 } })
         }
     };
+
     let mut result = json!({
         "ruleId": change.rule.id,
         "ruleIndex": indexes.get(change.rule.id),
@@ -115,12 +119,14 @@ fn finding_result(
         "message": { "text": message.join("\n") },
         "locations": [{ "physicalLocation": location }],
     });
+
     if !finding.impact.is_empty() {
         let hits = finding.impact.iter().enumerate();
         result["relatedLocations"] = hits
             .map(|(index, hit)| related_location(index + 1, hit))
             .collect();
     }
+
     // Contains no line number, so that unrelated edits do not create a new alert.
     result["partialFingerprints"] =
         json!({ "runiDiff/v1": format!("{}:{}", change.rule.id, subject(finding)) });
@@ -129,6 +135,7 @@ fn finding_result(
         result["suppressions"] =
             json!([{ "kind": "inSource", "status": "accepted", "justification": justification }]);
     }
+
     Some(result)
 }
 

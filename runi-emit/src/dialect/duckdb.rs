@@ -14,6 +14,7 @@ fn files(path: &str, columns: &[&str]) -> (Option<String>, String) {
     if !path.contains(['*', '?', '[']) {
         return (None, text(path));
     }
+
     // A name that starts with `.` or `_` is skipped, unless the pattern starts it that way.
     let named: String = path
         .split('/')
@@ -25,6 +26,7 @@ fn files(path: &str, columns: &[&str]) -> (Option<String>, String) {
          where len(list_filter(string_split(file, '/'), lambda n: left(n, 1) in ('.', '_'){named})) = 0);",
         text(path)
     );
+
     let in_path = columns
         .iter()
         .map(|column| regex_syntax::escape(column))
@@ -37,6 +39,7 @@ fn files(path: &str, columns: &[&str]) -> (Option<String>, String) {
     let message = text(&format!(
         "`{path}` must match a file, and no directory may be named after a column"
     ));
+
     (
         Some(format!(
             "{listing}\n{}",
@@ -90,12 +93,14 @@ impl Dialect for DuckDb {
         } else {
             ""
         };
+
         let compression = |compression: Compression| match compression {
             Compression::Auto => "'auto'",
             Compression::None => "'none'",
             Compression::Gzip => "'gzip'",
             Compression::Zstd => "'zstd'",
         };
+
         let rows = match &location.format {
             Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => return None,
             Format::Csv(csv) => {
@@ -127,6 +132,7 @@ impl Dialect for DuckDb {
             | Format::Database { .. }
             | Format::Kafka(_) => return None,
         };
+
         Some((
             listing,
             format!(

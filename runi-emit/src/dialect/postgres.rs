@@ -59,6 +59,7 @@ impl Dialect for Postgres {
         let path = text(&local_files(location).filter(|path| !path.contains(['*', '?', '[']))?);
         let is_plain =
             |compression: Compression| compression.resolve(&location.path) == Compression::None;
+
         let fill = match &location.format {
             Format::Csv(csv) if is_plain(csv.compression) => {
                 let [null] = csv.nulls.as_slice() else {
@@ -93,6 +94,7 @@ impl Dialect for Postgres {
             ),
             _ => return None,
         };
+
         let numbered = format!(
             "select row_number() over (order by ctid) as {}, * from \"runi:cells\"",
             quote::name(ROW)
@@ -176,6 +178,7 @@ impl Dialect for Postgres {
             .map(|(name, ty)| format!("{name} {ty}"))
             .collect();
         let arguments: Vec<&str> = columns.iter().map(|(name, _)| name.as_str()).collect();
+
         let code = format!(
             "\ndeclare \"runi:null\" boolean;\nbegin\n  \"runi:null\" := ({value}) is null;\n  return false;\n\
              exception when data_exception then\n  return true;\nend"
@@ -186,6 +189,7 @@ impl Dialect for Postgres {
             parameters.join(", "),
             literal(&code)
         );
+
         (
             Some(definition),
             format!("{function}({})", arguments.join(", ")),

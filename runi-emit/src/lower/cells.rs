@@ -58,6 +58,7 @@ pub(super) fn from_text(dialect: &dyn Dialect, text: &str, ty: &DataType) -> Emi
     let when =
         |pattern: &str, value: &str| Ok(format!("case when {} then {value} end", is(pattern)?));
     let value = dialect.try_cast(text, &name);
+
     match ty {
         DataType::Boolean => Ok(format!(
             "case when lower({text}) in ('true', 't', '1', 'yes', 'y') then true when lower({text}) in ('false', 'f', '0', 'no', 'n') then false end"
@@ -137,6 +138,7 @@ fn json_part(
             format!("case {kind} when '{wanted}' then {is_invalid} else {kind} <> 'null' end"),
         )
     };
+
     let kinds = match ty {
         DataType::List(of) => {
             let item = format!("item{depth}");
@@ -169,6 +171,7 @@ fn json_part(
         _ if ty.is_numeric() => "'number'",
         _ => "'string'",
     };
+
     let value = format!(
         "case when {kind} in ({kinds}) then {} end",
         from_text(dialect, &format!("runi_sql.json_text({json})"), ty)?

@@ -23,6 +23,7 @@ pub(super) fn has_format(dialect: &dyn Dialect, text: &str, format: &str) -> Emi
         ))
     };
     let countries = texts(COUNTRIES.iter().copied());
+
     match format {
         "email" => both(
             &format!(r"{ATOM}(\.{ATOM})*@{LABEL}(\.{LABEL})+"),

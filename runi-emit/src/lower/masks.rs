@@ -47,6 +47,7 @@ impl PipelineLowering<'_> {
             };
             items.push(item(&sql, &column.name));
         }
+
         items.push(name(DELETED));
         Ok(quote::select(&items, &from))
     }
@@ -70,6 +71,7 @@ impl PipelineLowering<'_> {
             );
             self.out.key_variable = Some(variable);
         }
+
         let mut key = "k".to_owned();
         if let Some(category) = &column.category {
             key = format!(
@@ -80,6 +82,7 @@ impl PipelineLowering<'_> {
         if *mask == Mask::Tokenise {
             key = format!("runi_sql.sha256({} || {key})", bytes(TOKEN_DOMAIN));
         }
+
         Ok(format!("select {key} as k from {table} limit 1"))
     }
 
@@ -91,6 +94,7 @@ impl PipelineLowering<'_> {
                 self.dialect.type_name(ty).ok()?
             ))
         };
+
         match mask {
             Mask::Null => typed("null"),
             Mask::Redact if matches!(ty, DataType::Struct(_)) => typed("null"),

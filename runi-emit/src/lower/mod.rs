@@ -208,6 +208,7 @@ pub(crate) fn lower(
         records: BTreeMap::new(),
         quarantine: Vec::new(),
     };
+
     let lowered = lowering.pipeline();
     Ok((lowering.out, lowering.gaps.finish(pipeline, lowered)?))
 }
@@ -228,18 +229,21 @@ impl PipelineLowering<'_> {
             self.gaps.at(&node.origin);
             self.step(node)?;
         }
+
         let mut outputs = Vec::new();
         for node in &pipeline.nodes {
             outputs.extend(self.sinks(node)?);
         }
         outputs.extend(self.quarantine_outputs()?);
         self.verdicts()?;
+
         // The records may have columns outside the contract, and nobody has said whether these are sensitive.
         self.out.statements.extend(
             self.records
                 .values()
                 .map(|(table, _)| ScriptStatement::Native(format!("drop table {table};"))),
         );
+
         self.comment("The outputs");
         self.out
             .statements
@@ -332,6 +336,7 @@ impl PipelineLowering<'_> {
             TranslationScope::new(self.dialect, &columns, &seen),
             wanted.unwrap_or(&scalar.ty).clone(),
         );
+
         let sql = crate::translate::cast(self.dialect, scope.value(&scalar)?, &scalar.ty, &ty)?;
         let is_narrowed = scalar.ty != ty
             && !runi_engine::sql::types::widens(&scalar.ty, &ty)
@@ -343,6 +348,7 @@ impl PipelineLowering<'_> {
                 fails: None,
             });
         }
+
         let read = seen
             .columns
             .take()
@@ -359,6 +365,7 @@ impl PipelineLowering<'_> {
         self.out
             .statements
             .extend(definition.map(ScriptStatement::Native));
+
         Ok(TranslatedExpr {
             sql,
             ty,
@@ -416,6 +423,7 @@ impl PipelineLowering<'_> {
                 &message,
             );
         }
+
         let broken = any_broken(
             rules
                 .iter()
@@ -447,6 +455,7 @@ impl PipelineLowering<'_> {
                     .collect::<Vec<_>>()
                     .join(", ")
             );
+
             let (source, row, record, join) = match rows
                 .source
                 .and_then(|id| Some((id, self.records.get(&id)?)))
@@ -465,6 +474,7 @@ impl PipelineLowering<'_> {
                     String::new(),
                 ),
             };
+
             let items = [
                 (quote::text(stage), "stage"),
                 (reasons, "rules"),
@@ -478,6 +488,7 @@ impl PipelineLowering<'_> {
                 quote::select(&items, &checked)
             ));
         }
+
         let columns = [rows.columns(), more.iter().copied().map(name).collect()]
             .concat()
             .join(", ");

@@ -71,10 +71,12 @@ impl<'c> StageChecks<'c> {
         if self.keys.is_empty() {
             return layers.finish(&items);
         }
+
         if !is_numbered {
             items.push(format!("row_number() over () as {}", name(ROW)));
         }
         layers.push(&quote::select(&items, &layers.from), true);
+
         let early = self
             .rules
             .iter()
@@ -82,6 +84,7 @@ impl<'c> StageChecks<'c> {
             .filter(|(at, rule)| !self.late.contains(at) && rule.on_fail != OnFail::Warn);
         let is_invalid =
             any_broken(early.map(|(_, rule)| rule)).unwrap_or_else(|| "(1 = 0)".to_owned());
+
         let mut items = vec!["*".to_owned()];
         for (rule, key) in self
             .keys
@@ -113,6 +116,7 @@ impl<'c> StageChecks<'c> {
                 ),
             });
         }
+
         // The order decides in later keys.
         format!("{}\norder by {}", layers.finish(&items), name(ROW))
     }
@@ -158,10 +162,12 @@ impl<'a> PipelineLowering<'a> {
                     .map(|(_, sql)| sql.as_str()),
             )?;
         }
+
         contract
             .keys
             .iter()
             .for_each(|key| checks.add_key(key, contract));
+
         for reference in &contract.references {
             let Some(source) = self.source_with(&reference.contract) else {
                 continue;
@@ -181,6 +187,7 @@ impl<'a> PipelineLowering<'a> {
                 &is_broken,
             );
         }
+
         for rule in &contract.rules {
             let value = self.value(
                 &rule.sql,
@@ -199,6 +206,7 @@ impl<'a> PipelineLowering<'a> {
                 &is_broken,
             );
         }
+
         Ok(())
     }
 
@@ -218,6 +226,7 @@ impl<'a> PipelineLowering<'a> {
                 &is_broken,
             );
         };
+
         if let Some(present) = present {
             add(
                 "type",
@@ -225,6 +234,7 @@ impl<'a> PipelineLowering<'a> {
                 format!("{present} and {column} is null"),
             );
         }
+
         let key = contract
             .keys
             .iter()
@@ -239,6 +249,7 @@ impl<'a> PipelineLowering<'a> {
                 ),
             );
         }
+
         if let DataType::Enum(values) = &field.ty {
             add(
                 "enum",
@@ -251,6 +262,7 @@ impl<'a> PipelineLowering<'a> {
         } else if is_nested(&field.ty) && field.ty.has_enum() {
             return Err(Unsupported::new("an `enum` inside a list or a struct"));
         }
+
         if let Some(range) = &rules.range {
             add("range", range.on_fail, self.outside(&column, ty, range)?);
         }
@@ -261,6 +273,7 @@ impl<'a> PipelineLowering<'a> {
                 self.outside(&format!("length({column})"), &DataType::Int64, range)?,
             );
         }
+
         if let Some((pattern, on_fail)) = &rules.matches {
             add(
                 "matches",
@@ -281,6 +294,7 @@ impl<'a> PipelineLowering<'a> {
                 ),
             );
         }
+
         rules
             .unique
             .iter()

@@ -45,6 +45,7 @@ impl<'a> PipelineLowering<'a> {
             );
             rows = self.rows(&stage, stage.clone(), &step, &rows, &node.sensitive)?;
         }
+
         let sinks = || {
             pipeline
                 .sinks
@@ -58,6 +59,7 @@ impl<'a> PipelineLowering<'a> {
                 arms += &format!("when {} then {index} ", self.condition(sql, &rows.schema)?);
             }
         }
+
         let mut outputs = Vec::new();
         for (index, sink) in sinks().enumerate() {
             self.gaps.at(&sink.origin);
@@ -178,6 +180,7 @@ impl<'a> PipelineLowering<'a> {
                 &column.name,
             ));
         }
+
         let is_deleted = sink
             .mode
             .delete()
@@ -187,6 +190,7 @@ impl<'a> PipelineLowering<'a> {
             &is_deleted.map_or_else(|| "false".to_owned(), |sql| format!("{sql} is true")),
             DELETED,
         ));
+
         let mut layers = LayeredQuery::on(&input.name);
         if !filter.is_empty() {
             // A route must not be evaluated in rows that were rejected.
@@ -202,6 +206,7 @@ impl<'a> PipelineLowering<'a> {
             self.gaps.at_mask(&sink.origin);
             return Err(Unsupported::new("`encryption_key=`"));
         }
+
         let table = table_at(&sink.location.path);
         let mut others = self
             .selected
@@ -215,6 +220,7 @@ impl<'a> PipelineLowering<'a> {
                 "paths of sinks that differ only in their case",
             ));
         }
+
         self.gaps.left_out_if(&[
             (sink.metadata, "the columns of `metadata=true`"),
             (!sink.partition.is_empty(), "`partition=`"),
@@ -252,6 +258,7 @@ impl<'a> PipelineLowering<'a> {
         ]
         .concat();
         let all = quote::indented(&parts.join("\nunion all\n"));
+
         let rows = self.table(
             QUARANTINED,
             format!(
@@ -259,6 +266,7 @@ impl<'a> PipelineLowering<'a> {
                 quote::text(&pipeline.scenario)
             ),
         );
+
         let mut targets = Vec::new();
         for sink in pipeline
             .sinks
@@ -278,6 +286,7 @@ impl<'a> PipelineLowering<'a> {
                 WriteMode::OVERWRITE,
             ));
         }
+
         let columns = || {
             QUARANTINE
                 .map(|(name, ty)| OutputColumn {

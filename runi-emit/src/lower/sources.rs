@@ -199,6 +199,7 @@ impl<'a> PipelineLowering<'a> {
                     .iter()
                     .find(|written| written.name == column.name)
                     .map_or(&column.ty, |written| &written.ty);
+
                 let fits = written.is_textual() && column.ty.is_textual()
                     || runi_engine::sql::types::widens(written, &column.ty);
                 if !fits {
@@ -225,6 +226,7 @@ impl<'a> PipelineLowering<'a> {
                     )
                 })
                 .collect();
+
             let line = if node.sensitive.is_empty() || self.pipeline.raw_quarantine {
                 "line"
             } else {
@@ -272,6 +274,7 @@ impl<'a> PipelineLowering<'a> {
             ]);
             !graph.upstream(0).is_empty()
         };
+
         let mut sinks = self.selected.iter().flat_map(|pipeline| &pipeline.sinks);
         let cells = match sinks
             .clone()
@@ -315,6 +318,7 @@ impl<'a> PipelineLowering<'a> {
                 None => CellEncoding::Typed,
             },
         };
+
         if let (true, CellEncoding::Written(sink)) = (source.previous, cells) {
             let columns: Vec<String> = self
                 .output_columns(sink)?
@@ -342,6 +346,7 @@ impl<'a> PipelineLowering<'a> {
                 ),
             );
         }
+
         let query = format!(
             "select row_number() over () as {}, {}\nfrom {stored}",
             name(ROW),

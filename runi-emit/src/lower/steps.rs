@@ -113,6 +113,7 @@ impl PipelineLowering<'_> {
         } else {
             node.name.clone()
         };
+
         let mut rows = match &node.kind {
             NodeKind::Rows(step) => {
                 self.comment(format!(
@@ -140,6 +141,7 @@ impl PipelineLowering<'_> {
             NodeKind::Query(query) => self.query(node, view, query)?,
             NodeKind::Source(_) => return Ok(()),
         };
+
         if let Some(binding) = &node.contract {
             self.comment(format!(
                 "The contract {} of {}",
@@ -165,6 +167,7 @@ impl PipelineLowering<'_> {
                 &[],
             );
         }
+
         self.nodes.insert(node.id, rows);
         Ok(())
     }
@@ -182,6 +185,7 @@ impl PipelineLowering<'_> {
             schemas.push((called.clone(), rows.schema));
             views.push((called.clone(), rows.name));
         }
+
         let (relation, seen) = (resolve_query(query, &schemas)?, TranslationState::default());
         let schema = nullable_schema(
             node.schema
@@ -195,6 +199,7 @@ impl PipelineLowering<'_> {
             ..TranslationScope::new(self.dialect, &[], &seen)
         }
         .query(&relation, &names)?;
+
         if query.then.is_empty() {
             return Ok(ScriptRelation {
                 name: self.view(&view, sql),
@@ -202,6 +207,7 @@ impl PipelineLowering<'_> {
                 source: None,
             });
         }
+
         let rows = ScriptRelation {
             name: self.view(&format!("{}:select", node.name), sql),
             schema,
@@ -236,6 +242,7 @@ impl PipelineLowering<'_> {
             state.add(BEFORE);
             state.set(&[(BEFORE, self.record_of(&input.schema, sensitive))], false);
         }
+
         for guard in &step.when {
             let value = self.value(
                 &guard.sql,
@@ -247,9 +254,11 @@ impl PipelineLowering<'_> {
             state.guard([&value]);
             state.choose(&value.sql);
         }
+
         for action in &step.actions {
             self.action(&mut state, action, step)?;
         }
+
         let mut checks = StageChecks::default();
         if state.has(FAILED) {
             // A row that cannot be evaluated has no value, so `warn` also quarantines it.
@@ -284,6 +293,7 @@ impl PipelineLowering<'_> {
                 )
             });
         }
+
         let rows = ScriptRelation {
             name: view,
             schema: state.schema.clone(),
@@ -295,6 +305,7 @@ impl PipelineLowering<'_> {
                 ..rows
             });
         }
+
         let mut record = self.record_of(&rows.schema, sensitive);
         if state.has(BEFORE) && state.has(FAILED) {
             record = format!(
@@ -359,6 +370,7 @@ impl PipelineLowering<'_> {
                 );
             }
         }
+
         self.check_columns(&state.schema)
     }
 
@@ -380,6 +392,7 @@ impl PipelineLowering<'_> {
                 .filter(|ty| keeps_type && **ty != DataType::Null);
             values.push(self.value(sql, &state.schema, &step.bindings, wanted)?);
         }
+
         state.guard(&values);
         let mut items = Vec::new();
         for ((column, _), TranslatedExpr { sql, ty, .. }) in assignments.iter().zip(values) {
@@ -404,6 +417,7 @@ impl PipelineLowering<'_> {
             }
             items.push((column.as_str(), state.if_chosen(&sql, &otherwise)));
         }
+
         state.set(&items, false);
         Ok(())
     }

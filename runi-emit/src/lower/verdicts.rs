@@ -40,6 +40,7 @@ impl PipelineLowering<'_> {
                 }
             }
         }
+
         for assert in &pipeline.asserts {
             self.gaps.at(&assert.origin);
             let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
@@ -55,6 +56,7 @@ impl PipelineLowering<'_> {
                 &format!("the assertion `{}` does not hold", assert.condition.title),
             );
         }
+
         Ok(())
     }
 

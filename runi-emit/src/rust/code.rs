@@ -67,6 +67,7 @@ impl RustCode {
         if let ([only @ Self::Group(..)], ")") = (items.as_slice(), *close) {
             return format!("{open}{}{close}", only.layout(indent, WIDTH));
         }
+
         let (inner, mut lines) = (indent + INDENT, Vec::<String>::new());
         let fills = items
             .iter()
@@ -80,6 +81,7 @@ impl RustCode {
                 None => lines.push(format!("{:inner$}{item},", "")),
             }
         }
+
         format!("{open}\n{}\n{:indent$}{close}", lines.join("\n"), "")
     }
 

@@ -39,12 +39,14 @@ impl ContractFunctions {
                 column.map_or(&field.ty, |column| &column.ty),
             )
         }));
+
         let mut body =
             RustCode::call("Contract::new", vec![text(&binding.id())]).binding("mut it", ";");
         for (field, column) in contract.fields.iter().zip(&schema.columns) {
             body += &field_rules(contract, field, &column.ty)?;
         }
         body.extend(contract.keys.iter().map(|own| key(contract, own)));
+
         for reference in &contract.references {
             let on_fail = policy(reference.on_fail.unwrap_or(contract.on_fail));
             body += &line(
@@ -57,6 +59,7 @@ impl ContractFunctions {
                 ],
             );
         }
+
         for rule in &contract.rules {
             let condition = expression(
                 &rule.sql,
@@ -75,6 +78,7 @@ impl ContractFunctions {
                 ],
             );
         }
+
         Ok(self.add(
             &format!("The contract {}.", contract.name),
             &snake_case(&contract.name),
@@ -166,10 +170,12 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<
             ],
         )
     };
+
     let mut lines = line(
         "field",
         vec![own(), code::data_type(&field.ty)?, policy(rules.conversion)],
     );
+
     let primary = contract
         .keys
         .iter()
@@ -177,6 +183,7 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<
     if let Some(on_fail) = rules.required.or_else(|| primary.map(|key| key.on_fail)) {
         lines += &line("required", vec![own(), policy(on_fail)]);
     }
+
     if let DataType::Enum(values) = &field.ty {
         lines += &rule(
             "enum",
@@ -189,6 +196,7 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<
     } else if field.ty.has_enum() {
         return Err(Unsupported::new("an `enum` inside a list or a struct"));
     }
+
     if let Some(range) = &rules.range {
         lines += &rule("range", &inside(&column, ty, range)?, range.on_fail);
     }
@@ -204,12 +212,14 @@ fn field_rules(contract: &Contract, field: &Field, ty: &DataType) -> EmitResult<
             range.on_fail,
         );
     }
+
     if let Some((pattern, on_fail)) = &rules.matches {
         lines += &line("matches", vec![own(), text(pattern), policy(*on_fail)]);
     }
     if let Some((format, on_fail)) = &rules.format {
         lines += &line("format", vec![own(), text(format), policy(*on_fail)]);
     }
+
     lines.extend(rules.unique.iter().map(|own| key(contract, own)));
     Ok(lines)
 }

@@ -47,6 +47,7 @@ pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
         contracts = with_own;
         Ok((module, gaps))
     });
+
     let mut files: BTreeMap<String, String> = fixed_files().collect();
     let (mut names, mut entries, mut declarations) =
         (IdentifierAllocator::default(), Vec::new(), BTreeSet::new());
@@ -59,6 +60,7 @@ pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
         files.insert(format!("src/scenarios/{name}.rs"), module.text.clone());
         declarations.insert(name);
     }
+
     // With empty lines between them, their order does not depend on the version of rustfmt.
     let declarations: String = declarations
         .iter()
@@ -69,6 +71,7 @@ pub fn rust(pipelines: &[Pipeline]) -> GeneratedCrate {
         format!("//! A module for each scenario.\n{declarations}"),
     );
     files.insert("src/contracts.rs".to_owned(), contracts.file());
+
     let main = RustCode::call("support::main", vec![RustCode::list(entries)]).statement("");
     let head = "//! Runs the scenarios in this order: all, or those that the command line names.\n\nmod contracts;\nmod scenarios;";
     files.insert(
@@ -96,6 +99,7 @@ fn fixed_files() -> impl Iterator<Item = (String, String)> {
             include_str!("../../../runi-engine/src/rules/iso_codes.rs"),
         ),
     ];
+
     // The versions with which Runi was tested. The first build removes the packages that the crate does not need.
     let packages = include_str!("../../../Cargo.lock")
         .split_inclusive("\n\n")
@@ -104,6 +108,7 @@ fn fixed_files() -> impl Iterator<Item = (String, String)> {
         ("src/support/formats.rs".to_owned(), formats),
         ("Cargo.lock".to_owned(), packages.collect()),
     ];
+
     SUPPORT
         .into_iter()
         .chain(others)
@@ -124,6 +129,7 @@ fn readme(modules: &[scenario::ScenarioModule], gaps: &[EmitGap]) -> String {
             format!("\n## {title}\n\n{lines}")
         }
     };
+
     let keys: BTreeSet<String> = modules
         .iter()
         .filter_map(|module| module.key_variable.clone())

@@ -53,8 +53,10 @@ pub(super) fn write(
         gaps,
         views: BTreeMap::new(),
     };
+
     let written = writer.pipeline();
     let gaps = writer.gaps.finish(pipeline, written)?;
+
     let title = one_line(&crate::title(pipeline));
     let text = format!(
         "//! {title}\n\nuse crate::contracts;\nuse support::*;\n\npub fn run(run: &mut Run) -> Result<()> {{\n{}    Ok(())\n}}\n",
@@ -77,6 +79,7 @@ impl ScenarioWriter<'_> {
         if pipeline.raw_quarantine {
             self.call("run.quarantine_raw_rows", Vec::new());
         }
+
         self.sources()?;
         for node in &pipeline.nodes {
             self.gaps.at(&node.origin);
@@ -91,6 +94,7 @@ impl ScenarioWriter<'_> {
             let view = self.validated(node, view)?;
             self.views.insert(node.id, view);
         }
+
         self.sinks()?;
         self.verdicts()?;
         self.gaps.of_run(
@@ -166,6 +170,7 @@ impl ScenarioWriter<'_> {
                     .flat_map(|binding| &binding.contract.references)
                     .any(|reference| is_open(&reference.contract))
             };
+
             let ready = open
                 .iter()
                 .position(is_ready)
@@ -174,6 +179,7 @@ impl ScenarioWriter<'_> {
             self.gaps.at(&node.origin);
             self.source(node, source)?;
         }
+
         Ok(())
     }
 
@@ -182,6 +188,7 @@ impl ScenarioWriter<'_> {
         if node.schema.columns.is_empty() {
             return Err(Unsupported::new("the columns of this source"));
         }
+
         self.heading(node, "Source", None);
         let format = format(&source.location, &mut self.body)?;
         let new = RustCode::call(
@@ -199,6 +206,7 @@ impl ScenarioWriter<'_> {
         if source.previous {
             self.call("source.may_be_missing", Vec::new());
         }
+
         let function = match &source.contract {
             Some(binding) => self.contracts.of(binding, None)?,
             None => self.contracts.columns(&node.name, &node.schema)?,
@@ -210,6 +218,7 @@ impl ScenarioWriter<'_> {
         if let Some(binding) = &source.contract {
             self.gaps.of_source(&binding.contract);
         }
+
         self.views.insert(
             node.id,
             NodeView {
@@ -243,6 +252,7 @@ impl ScenarioWriter<'_> {
             schemas.push((called.clone(), schema));
             views.push((called.clone(), name));
         }
+
         let relation = resolve_query(query, &schemas)?;
         let names: Vec<String> = node.schema.names().map(str::to_owned).collect();
         self.attempt(
@@ -252,6 +262,7 @@ impl ScenarioWriter<'_> {
                 code::query(&sql::query(&relation, &names, &views)?),
             ],
         );
+
         let schema = nullable_schema(
             node.schema
                 .names()
@@ -295,16 +306,19 @@ impl ScenarioWriter<'_> {
             vec![text(&name), text(&input.name), policy(step.on_fail)],
         );
         self.body += &begin.binding(if is_empty { "step" } else { "mut step" }, "?;");
+
         let condition = |sql: &str, schema: &Schema| {
             expression(sql, schema, &step.bindings, Some(&DataType::Boolean))
                 .map(|(sql, _)| text(&sql))
         };
+
         for guard in &step.when {
             if guard.title != guard.sql {
                 self.body += &comment(&format!("When {}", guard.title));
             }
             self.attempt("step.when", vec![condition(&guard.sql, &schema)?]);
         }
+
         for action in &step.actions {
             match action {
                 RowAction::Assign(assignments) => self.assign(&mut schema, assignments, step)?,
@@ -343,12 +357,14 @@ impl ScenarioWriter<'_> {
                 }
             }
         }
+
         for then in &step.then {
             self.attempt(
                 "step.then",
                 vec![text(&then.title), condition(&then.sql, &schema)?],
             );
         }
+
         self.attempt("step.finish", Vec::new());
         Ok(NodeView { name, schema })
     }
@@ -379,6 +395,7 @@ impl ScenarioWriter<'_> {
                 }),
             }
         }
+
         match pairs.as_slice() {
             [pair] => self.attempt("step.set", pair.clone()),
             _ => self.attempt(
@@ -396,6 +413,7 @@ impl ScenarioWriter<'_> {
         if !pipeline.quality.is_empty() || !pipeline.asserts.is_empty() {
             self.section("No output changes unless these hold.");
         }
+
         for quality in &pipeline.quality {
             for source in pipeline.nodes.iter().filter(|node| {
                 quality
@@ -417,6 +435,7 @@ impl ScenarioWriter<'_> {
                 }
             }
         }
+
         for assert in &pipeline.asserts {
             self.gaps.at(&assert.origin);
             let (condition, counts) = resolve_assertion(&assert.condition.sql)?;
@@ -437,6 +456,7 @@ impl ScenarioWriter<'_> {
                 vec![text(&assert.condition.title), text(&condition)],
             );
         }
+
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ use runi_model::types::DataType;
 /// The value of a `Format`, after the statements in `body` that it needs.
 pub(super) fn format(location: &Location, body: &mut String) -> EmitResult<RustCode> {
     let compression = |compression: Compression| format!("Compression::{compression:?}");
+
     Ok(match &location.format {
         Format::Postgres { .. } | Format::Database { .. } => {
             return Err(Unsupported::new("a table of a database"));
@@ -95,6 +96,7 @@ impl<'a> ScenarioWriter<'a> {
                 OnFail::Quarantine,
                 &pipeline.variables,
             )?;
+
             let mut sinks: Vec<_> = pipeline
                 .sinks
                 .iter()
@@ -119,6 +121,7 @@ impl<'a> ScenarioWriter<'a> {
                 self.attempt("run.write", vec![text(&view.name), "sink".into()]);
             }
         }
+
         for sink in pipeline
             .sinks
             .iter()
@@ -127,6 +130,7 @@ impl<'a> ScenarioWriter<'a> {
             self.sink(sink, Vec::new())?;
             self.call("run.write_quarantine", vec!["sink".into()]);
         }
+
         Ok(())
     }
 
@@ -140,6 +144,7 @@ impl<'a> ScenarioWriter<'a> {
                 )],
             ))
         };
+
         let route = match &sink.route {
             Route::When(sql) => Some(condition("sink.when", sql)?),
             Route::Otherwise => Some(RustCode::call("sink.otherwise", Vec::new())),
@@ -184,6 +189,7 @@ impl<'a> ScenarioWriter<'a> {
                 }
             }
         }
+
         let not_null: Vec<_> = sink
             .columns
             .iter()
@@ -195,6 +201,7 @@ impl<'a> ScenarioWriter<'a> {
                 vec![texts(not_null.iter().map(|column| &column.name))],
             ));
         }
+
         // A source has already checked unchanged rows against its own contract.
         let checked = if let NodeKind::Source(source) = &node.kind {
             source.contract.as_ref().map(|binding| &binding.hash)
@@ -211,6 +218,7 @@ impl<'a> ScenarioWriter<'a> {
                 vec![self.contracts.of(binding, None)?.into()],
             ));
         }
+
         Ok(calls)
     }
 
@@ -220,6 +228,7 @@ impl<'a> ScenarioWriter<'a> {
                 column.ty,
                 DataType::Decimal { .. } | DataType::Date | DataType::Timestamp { .. }
             );
+
         Ok(match mask {
             Mask::Null => "Mask::Null".into(),
             Mask::Redact => "Mask::Redact".into(),
@@ -258,6 +267,7 @@ impl<'a> ScenarioWriter<'a> {
         if sink.location.encryption_key().is_some() {
             self.gaps.at_mask(&sink.origin);
         }
+
         self.section(&format!("Sink {}", sink.name));
         let format = format(&sink.location, &mut self.body)?;
         let is_table = sink.location.format == Format::Delta;
@@ -278,6 +288,7 @@ impl<'a> ScenarioWriter<'a> {
                 "a quarantine with this `mode=`",
             ),
         ])?;
+
         let mode = match &sink.mode {
             WriteMode::Append => {
                 self.gaps.left_out(
@@ -297,6 +308,7 @@ impl<'a> ScenarioWriter<'a> {
             (!sink.partition.is_empty())
                 .then(|| RustCode::call("sink.partition", vec![texts(&sink.partition)])),
         );
+
         let new = RustCode::call(
             "Sink::new",
             vec![text(&sink.name), text(&sink.location.path), format],

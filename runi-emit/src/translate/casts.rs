@@ -37,6 +37,7 @@ pub(crate) fn cast(
     use DataType::{Boolean, Date, Decimal, Null, Timestamp};
     let name = dialect.type_name(to)?;
     let is_decimal = matches!(from, Decimal { .. });
+
     let converted = match (from, to) {
         _ if from.is_equivalent(to) || from.is_textual() && to.is_textual() => return Ok(value),
         (Null, _) => "null".to_owned(),
@@ -81,6 +82,7 @@ pub(crate) fn cast(
         }
         _ => return Err(Unsupported::new(format!("a cast from `{from}` to `{to}`"))),
     };
+
     Ok(dialect.fit(format!("cast({} as {name})", bare(&converted)), to))
 }
 
@@ -111,6 +113,7 @@ fn parse(dialect: &dyn Dialect, text: &str, ty: &DataType) -> EmitResult<Option<
             matches(dialect, &trimmed, &format!("^(?i-u:{pattern})$"))?
         ))
     };
+
     let parsed = match ty {
         DataType::Boolean => {
             format!(
@@ -143,5 +146,6 @@ fn parse(dialect: &dyn Dialect, text: &str, ty: &DataType) -> EmitResult<Option<
             )?
         }
     };
+
     Ok(Some(format!("cast({parsed} as {name})")))
 }

@@ -35,6 +35,7 @@ impl TranslationScope<'_> {
         let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let type_name = self.dialect.type_name(ty)?;
+
         Ok(match (name, args) {
             ("not", [value]) => format!("(not {})", self.scalar(value)?),
             ("negative", [value]) if ty.is_numeric() => {
@@ -184,6 +185,7 @@ impl TranslationScope<'_> {
         let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let on_texts = args.iter().all(|arg| arg.ty.is_textual());
+
         Ok(Some(match (name, args) {
             ("lpad" | "rpad", [text, length, fill @ ..]) if text.ty.is_textual() => {
                 let length = number(length)
@@ -280,6 +282,7 @@ impl TranslationScope<'_> {
         let rejected = || unsupported_call(name, args);
         let plain = |name: &str| Ok::<_, Unsupported>(format!("{name}({})", self.list(args)?));
         let on_texts = args.iter().all(|arg| arg.ty.is_textual());
+
         Ok(Some(match (name, args) {
             ("to_char", [time, format]) if is_time(&time.ty) => {
                 times::formatted(&self.value(time)?, constant(format).ok_or_else(rejected)?)?
@@ -333,6 +336,7 @@ impl TranslationScope<'_> {
         } else {
             format!(" order by {}", self.sort_keys(&call.order)?)
         };
+
         let mut suffix = call.filter.as_ref().map_or(Ok(String::new()), |rows| {
             self.scalar(rows)
                 .map(|rows| format!(" filter (where {rows})"))
@@ -343,6 +347,7 @@ impl TranslationScope<'_> {
             }
             suffix += &self.over_clause(window)?;
         }
+
         let of = |name: &str, args: &str| {
             format!(
                 "{name}({}{args}{order}){suffix}",
@@ -351,6 +356,7 @@ impl TranslationScope<'_> {
         };
         let is_window = call.over.is_some();
         let rejected = || Unsupported::new(format!("this call of `{name}`"));
+
         match (name, call.args.as_slice()) {
             ("count", [value]) if constant(value).is_some() && !call.distinct => Ok(of(name, "*")),
             ("count", [value]) if !call.distinct => Ok(of(name, &self.value(value)?)),
@@ -471,6 +477,7 @@ impl TranslationScope<'_> {
             .map(|key| self.compared(key, false))
             .collect::<EmitResult<Vec<_>>>()?
             .join(", ");
+
         let mut keys = window.order.clone();
         if window.frame.starts_with("range")
             && window
@@ -490,6 +497,7 @@ impl TranslationScope<'_> {
                 };
             }
         }
+
         let clauses = [
             ("partition by ", partition),
             ("order by ", self.sort_keys(&keys)?),

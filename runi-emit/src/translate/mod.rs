@@ -216,6 +216,7 @@ impl<'a> TranslationScope<'a> {
             ),
             ScalarKind::Subquery(query) => self.subquery(query)?,
         };
+
         if sql.len() > MAX_LENGTH {
             Err(Unsupported::new("an expression of this size"))
         } else {
@@ -349,6 +350,7 @@ impl<'a> TranslationScope<'a> {
                 self.scalar(right)?
             },
         );
+
         match (ty, op) {
             (DataType::Decimal { scale: places, .. }, "/") => self.typed(
                 &self.dialect.divide_decimals(

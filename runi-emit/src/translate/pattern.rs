@@ -30,6 +30,7 @@ pub(super) fn replace(
     if flags.contains(|flag| flag != 'g' && flag != 'i') {
         return Err(Unsupported::new(format!("the flags `{flags}`")));
     }
+
     let hir = regex_syntax::ParserBuilder::new()
         .case_insensitive(flags.contains('i'))
         .build()
@@ -39,6 +40,7 @@ pub(super) fn replace(
     if !has_one_match(&hir) || flags.contains('g') && hir.properties().minimum_len() == Some(0) {
         return Err(rejected());
     }
+
     let groups = 1..=hir.properties().explicit_captures_len();
     let is_group = |after: &str| {
         after
@@ -49,6 +51,7 @@ pub(super) fn replace(
     if !replacement.split('\\').skip(1).all(is_group) || replacement.contains('\0') {
         return Err(Unsupported::new(format!("the replacement `{replacement}`")));
     }
+
     let (pattern, all) = (
         write(dialect, &hir, true).ok_or_else(rejected)?,
         if flags.contains('g') { ", 'g'" } else { "" },
@@ -97,6 +100,7 @@ fn write(dialect: &dyn Dialect, hir: &Hir, keeps_groups: bool) -> Option<String>
             .map(|part| write(dialect, part, keeps_groups))
             .collect::<Option<Vec<_>>>()
     };
+
     Some(match hir.kind() {
         HirKind::Empty => String::new(),
         HirKind::Literal(literal) => std::str::from_utf8(&literal.0)

@@ -47,6 +47,7 @@ impl DialectSelect {
                 format!("\n{word} {}", all_of(parts))
             }
         };
+
         let items: Vec<String> = self
             .columns
             .iter()
@@ -57,6 +58,7 @@ impl DialectSelect {
             clause("where", &self.filters),
             clause("having", &self.having),
         );
+
         format!(
             "{}{filters}{}{having}{}",
             select_from(self.distinct, &items, &self.from),
@@ -307,6 +309,7 @@ impl TranslationScope<'_> {
                 "rows",
             );
         }
+
         let condition = TranslationScope {
             columns: &select.columns,
             ..*self
@@ -318,6 +321,7 @@ impl TranslationScope<'_> {
             &mut select.filters
         }
         .push(condition);
+
         Ok(DialectSelect {
             last: select.last.max(SelectClause::Where),
             ..select
@@ -338,6 +342,7 @@ impl TranslationScope<'_> {
             format!("\ngroup by {}", columns.join(", "))
         };
         columns.extend(self.values(&select.columns, aggregates)?);
+
         // Without keys, only an aggregate among the columns makes one row of all. So these must not be replaced.
         Ok(DialectSelect {
             last: if keys.is_empty() {
@@ -378,18 +383,21 @@ impl TranslationScope<'_> {
                 .filter(|condition| parts(condition, "and").iter().any(|part| part.can_fail))
                 .cloned(),
         );
+
         if kind == JoinKind::Full
             && !self.dialect.joins_on_anything()
             && !all.iter().any(is_equality)
         {
             return Err(Unsupported::new("a `full join` without an equality"));
         }
+
         let (mut left, right) = (
             self.up_to(left, SelectClause::Join)?,
             self.up_to(right, SelectClause::Table)?,
         );
         let columns = [left.columns.as_slice(), &right.columns].concat();
         let on = all_of(&self.values(&columns, &all)?);
+
         let word = match kind {
             JoinKind::Inner => "join",
             JoinKind::Left => "left join",
@@ -407,6 +415,7 @@ impl TranslationScope<'_> {
                 });
             }
         };
+
         Ok(DialectSelect {
             last: SelectClause::Join,
             columns,

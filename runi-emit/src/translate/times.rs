@@ -25,6 +25,7 @@ pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
     let word =
         |words: &str, name: &str| format!("split_part('{words}', ',', {})", part(&time, name));
     let rejected = || Unsupported::new(format!("the format `{format}`"));
+
     let (mut pieces, mut rest) = (Vec::new(), format.to_owned());
     while let Some((before, after)) = rest.split_once('%') {
         pieces.extend((!before.is_empty()).then(|| text(before)));
@@ -51,6 +52,7 @@ pub(super) fn formatted(time: &str, format: &str) -> EmitResult<String> {
         });
         rest = after.collect();
     }
+
     pieces.push(text(&rest));
     Ok(format!(
         "case when {time} is not null then {} end",
@@ -99,6 +101,7 @@ pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitR
     let rejected = || Unsupported::new(format!("the format `{format}`"));
     let (mut pattern, mut fields, mut characters) =
         ("^".to_owned(), Vec::new(), format.chars().peekable());
+
     while let Some(character) = characters.next() {
         match character {
             '%' => {
@@ -117,6 +120,7 @@ pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitR
         }
     }
     pattern.push('$');
+
     let field = |wanted: char, digits: u8| {
         let group = fields
             .iter()
@@ -129,6 +133,7 @@ pub(super) fn date_in(dialect: &dyn Dialect, value: &str, format: &str) -> EmitR
             digits,
         ))
     };
+
     let iso = [field('Y', 4)?, field('m', 2)?, field('d', 2)?].join(" || '-' || ");
     Ok(format!(
         "case when {} then {} end",

@@ -180,10 +180,12 @@ impl WorkingCopy {
         if (role.is_none() && !is_misplaced) || listing.is_ignored(file) {
             return Ok(None);
         }
+
         let Some(role) = role else {
             lock(&self.misplaced).push(path);
             return Ok(None);
         };
+
         let is_invalid = |c: char| c.is_control() || matches!(c, '\\' | '\u{fffd}');
         if path.contains(is_invalid) {
             let shown = path.chars().map(|c| {
@@ -199,6 +201,7 @@ impl WorkingCopy {
             ));
             return Ok(None);
         }
+
         if !file.kind.is_file() {
             let is_link = file.kind.is_symlink();
             let reason = if is_link {
@@ -209,6 +212,7 @@ impl WorkingCopy {
             lock(&self.rejected).push(rejected_entry(&path, reason));
             return Ok(None);
         }
+
         Ok(Some(Entry {
             path: path.into(),
             role,
@@ -242,6 +246,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let outside = tempfile::tempdir().unwrap();
         std::fs::write(outside.path().join("x.dsl"), "").unwrap();
+
         for file in [
             "features/b.dsl",
             "features/a/z.dsl",
@@ -258,6 +263,7 @@ mod tests {
         std::fs::write(dir.path().join(".gitignore"), "b.dsl\n").unwrap();
         #[cfg(unix)]
         std::os::unix::fs::symlink(outside.path(), dir.path().join("features/link")).unwrap();
+
         let manifest = Manifest {
             exclude: vec!["features/drafts/**".to_owned()],
             ..Manifest::default()
@@ -265,6 +271,7 @@ mod tests {
         let entries = WorkingCopy::new(dir.path())
             .list(&Scope::of(&manifest))
             .unwrap();
+
         let paths: Vec<&str> = entries.iter().map(|entry| &*entry.path).collect();
         assert_eq!(paths, ["contracts/a.contract", "features/a/z.dsl"]);
     }

@@ -113,6 +113,7 @@ fn body(text: &str, step: &StepUse) -> String {
         alias.range.end().max(step.range.end())
     }));
     let before = text.get(..tag).unwrap_or_default().trim_end().len();
+
     let (mut body, mut at) = (String::new(), before);
     for (number, line) in text
         .get(before..)
@@ -128,6 +129,7 @@ fn body(text: &str, step: &StepUse) -> String {
         if number > 0 && ends && at >= last_sql {
             break;
         }
+
         // Prose and comments between the steps describe the old scenario.
         let is_prose =
             (ends && KEYWORDS.contains(&word)) || (word.starts_with('#') && at >= last_sql);
@@ -136,6 +138,7 @@ fn body(text: &str, step: &StepUse) -> String {
         }
         at += line.len();
     }
+
     body.trim_end().to_owned()
 }
 
@@ -155,6 +158,7 @@ impl ScenarioParts {
             ))
             .help("start the shell again")
         };
+
         let pipeline = catalog.pipelines.get(entry.pipeline).ok_or_else(changed)?;
         let (file, text) = origin
             .feature(&pipeline.origin.path)
@@ -165,6 +169,7 @@ impl ScenarioParts {
             .iter()
             .find(|scenario| slug(&scenario.name.value) == pipeline.slug)
             .ok_or_else(changed)?;
+
         self.inherit_tags(scenario);
         if let Some(at) = entry.sink {
             let (sink, sink_name) = scenario
@@ -184,6 +189,7 @@ impl ScenarioParts {
             );
             return Ok(());
         }
+
         for node in ancestors(pipeline, entry.node.id)
             .into_iter()
             .filter_map(|at| pipeline.nodes.get(at))
@@ -222,6 +228,7 @@ impl ScenarioParts {
                 self.add_view(false, own, copy)?;
             }
         }
+
         let own = view(&entry.node);
         if own != name {
             self.add_view(
@@ -303,6 +310,7 @@ impl ScenarioParts {
             .map(|version| format!("@{}", version.value))
             .unwrap_or_default();
         let mut arguments = vec![format!("name={}{version}", step.name.value)];
+
         let (input, is_reused) = match &node.kind {
             NodeKind::Rows(rows) => (Some(rows.input), rows.uses.is_some()),
             NodeKind::Query(query) => (
@@ -315,6 +323,7 @@ impl ScenarioParts {
             ),
             NodeKind::Source(_) => (None, false),
         };
+
         let is_used = |version: Option<u32>| {
             step.version
                 .as_ref()
@@ -334,12 +343,14 @@ impl ScenarioParts {
                 .filter(|_| is_reused)
                 .map(|domain| format!("domain={}", domain.value)),
         );
+
         arguments.extend(
             input
                 .and_then(|id| pipeline.nodes.get(id.index()))
                 .map(|input| format!("from={}", view(input))),
         );
         arguments.extend(step.args.items.iter().map(argument));
+
         let alias = step
             .alias
             .as_ref()

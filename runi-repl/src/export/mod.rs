@@ -102,6 +102,7 @@ impl Session {
             let help = "start `runi repl` without a file, and use the tables of the workspace";
             return Err(Error::new("the workspace labels columns of this file, and a guessed contract would lose the labels").help(help));
         }
+
         let root = host.root()?;
         let is_new = !exists(&root, MANIFEST);
         let inferred: Option<ExportFiles> = host
@@ -112,6 +113,7 @@ impl Session {
             None => host.open(Arc::new(WorkingCopy::new(&root)))?,
         };
         origin.check(engine)?;
+
         let (tables, steps) = chain.leading_to(&plan.node.name);
         if tables.is_empty() {
             return Err(Error::new(
@@ -122,6 +124,7 @@ impl Session {
         for (name, entry) in tables {
             copies.add(name, entry, catalog, &origin, &names.contract)?;
         }
+
         let settings = settings(origin.environment(), &copies, &slug(&names.title));
         let manifest = if is_new {
             origin.manifest().clone()
@@ -137,6 +140,7 @@ impl Session {
             settings,
         };
         let (mut files, contract_path) = target.files(name, &names, &manifest, &copies, &steps)?;
+
         let mut compile = |texts: Mask| {
             files.insert(
                 contract_path.clone(),
@@ -156,6 +160,7 @@ impl Session {
                 &files,
             )
         };
+
         // `redact` keeps nulls. If these are sensitive too, the compiler rejects it.
         let verified = compile(Mask::Redact)
             .or_else(|_| compile(Mask::Null))
@@ -165,6 +170,7 @@ impl Session {
                 })
             });
         let (count, record) = verified.map_err(|error| target.explain(error))?;
+
         write_new(&root, &files)?;
         let written = plural(files.len() as u64, "file");
         let rows = plural(count as u64, "row");
@@ -177,6 +183,7 @@ impl Session {
         notes.extend(target.gitignore_note());
         notes.extend(caveats(&plan, select, &origin, &copies, &contract_path));
         notes.push(Note::Help(format!("run `runi run {}`", slug(&names.title))));
+
         Ok(ReplReply {
             output: Output::Text(files.keys().flat_map(|path| [path, "\n"]).collect()),
             notes,
@@ -221,6 +228,7 @@ impl Session {
         {
             exported = exported.during(interval);
         }
+
         let last = exported
             .sinks
             .first()
@@ -231,6 +239,7 @@ impl Session {
             .node
             .sensitive
             .extend(plan.node.sensitive.iter().cloned());
+
         let (ours, _) = rows::find(plan, RowRequest::Digest, &catalog.options, stop)?;
         let (theirs, record) = rows::find(&theirs, RowRequest::Digest, options, stop)?;
         if (ours.count, ours.digest, &ours.rows.table.columns)
@@ -243,6 +252,7 @@ impl Session {
             ))
             .help(help));
         }
+
         Ok((ours.count, record))
     }
 }
@@ -279,6 +289,7 @@ impl ExportTarget<'_> {
             names.file
         );
         let mut files = ExportFiles::from([(feature_path, feature(&names, &copies, &steps))]);
+
         let mut shared = ExportFiles::new();
         for (path, text) in self.inferred.into_iter().flatten() {
             let is_used = |view: &&str| copies.sources.iter().any(|(name, _)| name == view);
@@ -294,6 +305,7 @@ impl ExportTarget<'_> {
                 shared.insert(path.clone(), text.clone());
             }
         }
+
         let contract_path = format!("{contracts}{}.contract", names.file);
         if shared.contains_key(&contract_path) {
             return Err(
@@ -302,6 +314,7 @@ impl ExportTarget<'_> {
                     .help("choose another name"),
             );
         }
+
         // An earlier export may have written the contract of a source, and people may have improved it since.
         files.extend(
             shared
@@ -319,6 +332,7 @@ impl ExportTarget<'_> {
                     .help("choose another name"),
             );
         }
+
         Ok((files, contract_path))
     }
 
@@ -395,6 +409,7 @@ fn caveats(
             "on several cores, a run can take other rows; `sort` prevents this".to_owned(),
         ));
     }
+
     let others = origin
         .manifest()
         .environments
@@ -406,6 +421,7 @@ fn caveats(
             "`[env.{name}]` has other locations for these tables, which the new scenario does not get"
         )));
     }
+
     notes
 }
 
@@ -450,6 +466,7 @@ fn settings(environment: &Environment, copies: &ScenarioParts, slug: &str) -> St
             found.entry(name).or_insert(rebind);
         }
     }
+
     let mut text = String::new();
     for (name, rebind) in found {
         let _ = writeln!(
@@ -472,6 +489,7 @@ fn feature(names: &ExportNames, copies: &ScenarioParts, steps: &[&ChainStep]) ->
         title,
         contract,
     } = names;
+
     let mut text = format!("Feature: {title}\n\n");
     text.extend(copies.above.iter().map(|tag| format!("{tag}\n")));
     let _ = writeln!(text, "Scenario: {title}");
@@ -485,6 +503,7 @@ fn feature(names: &ExportNames, copies: &ScenarioParts, steps: &[&ChainStep]) ->
             .chain(steps.iter().map(|step| step.text()))
             .map(|step| format!("\n{step}")),
     );
+
     let interval = if copies.tags.iter().any(|tag| tag.starts_with("@interval")) {
         "/${start}"
     } else {
@@ -516,6 +535,7 @@ fn contract(
         }
         contract.fields.push(field);
     }
+
     let all: Vec<Contract> = [contract]
         .into_iter()
         .chain(copies.contracts.iter().cloned())

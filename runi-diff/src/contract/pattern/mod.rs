@@ -79,12 +79,14 @@ impl<'n> StateSets<'n> {
                 Some(NfaState::Start(_)) | None => {}
             }
         }
+
         set.sort_unstable();
         let set: Box<[StateId]> = set.into();
         // At the start, a set may accept the empty string although the same states do not accept it later. So it gets its own index.
         if let Some(known) = self.known.get(&set).filter(|_| !at_start) {
             return *known;
         }
+
         let accepting = self.accepts(&set, at_start, steps);
         let number = self.sets.len();
         if !at_start {
@@ -159,6 +161,7 @@ impl PairSearch<'_> {
         let mut known = FxHashSet::from_iter([first]);
         let mut open = VecDeque::from([0]);
         let mut found = PatternDifference::default();
+
         while let Some(at) = open.pop_front() {
             let sets = visited.get(at)?.sets;
             let [old, new] = [
@@ -174,6 +177,7 @@ impl PairSearch<'_> {
             if found.only_old.is_some() && found.only_new.is_some() {
                 break;
             }
+
             for (low, high) in self.alphabet_ranges(sets) {
                 let next = [self.step(0, sets[0], low), self.step(1, sets[1], low)];
                 let dead = [
@@ -187,6 +191,7 @@ impl PairSearch<'_> {
                     [false, true] => found.only_old.is_some(),
                     [false, false] => false,
                 };
+
                 if self.steps > MAX_STEPS || visited.len() > MAX_PAIRS {
                     return None;
                 }
@@ -199,6 +204,7 @@ impl PairSearch<'_> {
                 }
             }
         }
+
         Some(found)
     }
 
@@ -216,6 +222,7 @@ impl PairSearch<'_> {
         }
         cuts.sort_unstable();
         cuts.dedup();
+
         let transitions: Vec<&[(u32, u32)]> = self
             .sides
             .iter()
@@ -224,6 +231,7 @@ impl PairSearch<'_> {
             .map(|(ranges, _)| ranges)
             .collect();
         self.steps += cuts.len() * transitions.len();
+
         // `\w` has hundreds of ranges, but all of them lead to the same states.
         let mut seen = FxHashSet::default();
         let mut is_new = |c: u32| {
@@ -232,6 +240,7 @@ impl PairSearch<'_> {
             });
             transitions.len() > 128 || seen.insert(taken)
         };
+
         let ranges = cuts
             .windows(2)
             .filter_map(|pair| Some((*pair.first()?, previous_char(*pair.get(1)?))));
@@ -384,6 +393,7 @@ mod tests {
             Just("$".to_owned()),
             Just(r"\w".to_owned()),
         ];
+
         leaf.prop_recursive(4, 16, 3, |inner| {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 1..4).prop_map(|parts| parts.concat()),

@@ -128,6 +128,7 @@ impl Nfa {
                         })?
                     }
                 };
+
                 for _ in 0..min {
                     from = self.build(sub, from)?;
                 }

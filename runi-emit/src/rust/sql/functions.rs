@@ -47,6 +47,7 @@ impl DataFusionScope<'_> {
         let plain = |name: &str| {
             Ok::<_, Unsupported>(format!("{name}({})", self.list(args, Self::scalar)?))
         };
+
         Ok(match (name, args) {
             ("not", [value]) => format!("(not {})", self.scalar(value)?),
             ("negative", [value]) if ty.is_numeric() => format!("(- {})", self.scalar(value)?),
@@ -118,6 +119,7 @@ impl DataFusionScope<'_> {
         } else {
             format!(" order by {}", self.sort_keys(&call.order)?)
         };
+
         let filter = call
             .filter
             .as_ref()
@@ -130,6 +132,7 @@ impl DataFusionScope<'_> {
         if let Some(window) = &call.over {
             suffix += &self.over_clause(call, window)?;
         }
+
         // DataFusion subtracts the rows that leave a frame, which is not exact for floats.
         let is_moving = call
             .over
@@ -141,6 +144,7 @@ impl DataFusionScope<'_> {
                 if call.distinct { "distinct " } else { "" }
             )
         };
+
         // DataFusion would also evaluate the value in rows that the filter removes.
         let value = |value: &Scalar| {
             let sql = if call.distinct {
@@ -157,6 +161,7 @@ impl DataFusionScope<'_> {
                     }),
             )
         };
+
         match (name, call.args.as_slice()) {
             ("count", [only]) if constant(only).is_some() && !call.distinct => Ok(of("*")),
             ("count" | "min" | "max", [only]) => Ok(of(&value(only)?)),

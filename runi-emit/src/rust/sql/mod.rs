@@ -190,6 +190,7 @@ impl DataFusionScope<'_> {
                 ));
             }
         };
+
         if sql.len() > MAX_LENGTH {
             Err(Unsupported::new("an expression of this size"))
         } else {
@@ -273,6 +274,7 @@ impl DataFusionScope<'_> {
                 )));
             }
         };
+
         Ok(format!("({} {op} {right})", self.compared(left)?))
     }
 }

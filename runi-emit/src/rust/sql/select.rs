@@ -101,6 +101,7 @@ fn inputs(relation: &Relation) -> Vec<&Relation> {
             _ => Vec::new(),
         }
     }
+
     let below: Vec<&Relation> = match &relation.kind {
         RelationKind::View(_) | RelationKind::Values(_) => Vec::new(),
         RelationKind::Filter(input, condition) => std::iter::once(&**input)
@@ -116,6 +117,7 @@ fn inputs(relation: &Relation) -> Vec<&Relation> {
         RelationKind::Join(left, _, right, _) => vec![&**left, &**right],
         RelationKind::UnionAll(parts) => parts.iter().collect(),
     };
+
     std::iter::once(relation)
         .chain(below.into_iter().flat_map(inputs))
         .collect()
@@ -274,6 +276,7 @@ impl DataFusionScope<'_> {
                 _ => others.push(part),
             }
         }
+
         // On their own, DataFusion can use the parts that cannot fail to join.
         others.sort_by_key(|part| part.can_fail);
         for part in others.iter().filter(|part| !part.can_fail) {
@@ -286,6 +289,7 @@ impl DataFusionScope<'_> {
             }
             _ => {}
         }
+
         Ok(all_of(&all))
     }
 
@@ -386,6 +390,7 @@ impl DataFusionScope<'_> {
         if aggregates.iter().filter(is_ordered).count() > 1 {
             return Err(Unsupported::new("several aggregates with `order by`"));
         }
+
         let select = self.up_to(input, SelectClause::Where)?;
         let scope = DataFusionScope {
             columns: &select.columns,
@@ -398,6 +403,7 @@ impl DataFusionScope<'_> {
             }
             _ => scope.scalar(key),
         };
+
         let mut columns = keys.iter().map(key).collect::<EmitResult<Vec<_>>>()?;
         let clause = if columns.is_empty() {
             String::new()
@@ -418,6 +424,7 @@ impl DataFusionScope<'_> {
             }
             _ => None,
         };
+
         let (select, keys) = match keys
             .iter()
             .enumerate()
@@ -444,6 +451,7 @@ impl DataFusionScope<'_> {
                 (select, keys)
             }
         };
+
         Ok(select.with(SelectClause::Order, &format!("\norder by {keys}")))
     }
 
@@ -478,12 +486,14 @@ impl DataFusionScope<'_> {
                 "an outer join with a sub-query that has a constant column; make it a step of its own",
             ));
         }
+
         let (left, right) = (
             self.up_to(left, SelectClause::Join)?,
             self.up_to(right, SelectClause::Table)?,
         );
         let both = [left.columns.as_slice(), &right.columns].concat();
         let on = format!(" on {}", self.conditions(&both, conditions)?);
+
         let (word, on, columns) = match kind {
             JoinKind::Inner if conditions.is_empty() => ("cross ", String::new(), both),
             JoinKind::Inner => ("", on, both),
@@ -493,6 +503,7 @@ impl DataFusionScope<'_> {
             JoinKind::Semi => ("left semi ", on, left.columns.clone()),
             JoinKind::Anti => ("left anti ", on, left.columns.clone()),
         };
+
         Ok(DataFusionSelect { columns, ..left }.with(
             SelectClause::Join,
             &format!("\n{word}join {}{on}", right.from),
