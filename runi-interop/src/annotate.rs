@@ -18,6 +18,7 @@ pub fn annotate(text: &str, contract: &Contract, notes: &[ImportNote]) -> String
             .and_then(|rest| rest.find('\n'))
             .map_or(text.len(), |to| at + to)
     };
+
     let head: String = notes
         .iter()
         .filter(|note| note.at == contract.name)
@@ -31,6 +32,7 @@ pub fn annotate(text: &str, contract: &Contract, notes: &[ImportNote]) -> String
         .and_then(|name| text.get(..name))
         .map(|before| before.rfind('\n').map_or(0, |at| at + 1));
     inserts.extend(keyword.filter(|_| !head.is_empty()).map(|at| (at, head)));
+
     for field in &contract.fields {
         let at = format!("{}.{}", contract.name, field.name);
         let remarks: Vec<String> = notes
@@ -48,11 +50,13 @@ pub fn annotate(text: &str, contract: &Contract, notes: &[ImportNote]) -> String
             ));
         }
     }
+
     inserts.sort();
     let mut out = text.to_owned();
     for (at, insert) in inserts.into_iter().rev() {
         out.insert_str(at, &insert);
     }
+
     let out = fmt::format(&out, FileKind::Contract);
     let (read, problems) = lower::contracts("", &parse(&out, FileKind::Contract));
     if problems.is_empty() && read.contracts == file.contracts {

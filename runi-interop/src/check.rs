@@ -112,6 +112,7 @@ pub(crate) fn remove_invalid_parts(
             let Some((item, problem)) = errors.into_iter().next() else {
                 break;
             };
+
             let item = item.as_deref().unwrap_or(&contract.name).to_owned();
             let Some(removed) = remove_item(contract, &item) else {
                 diagnostics.push(unwritable(Place::file(input.name), &item, &problem.message));
@@ -123,6 +124,7 @@ pub(crate) fn remove_invalid_parts(
             ));
         }
     }
+
     if diagnostics.is_empty() {
         Ok(imported)
     } else {
@@ -165,6 +167,7 @@ fn remove_item(contract: &mut Contract, item: &str) -> Option<String> {
 fn remove_contract_tag(contract: &mut Contract, tag: &str) -> Option<String> {
     let (name, number) = tag.split_once('#').unwrap_or((tag, "1"));
     let index = number.parse::<usize>().ok()?.checked_sub(1)?;
+
     match name {
         "key" | "unique" => {
             let mut same_kind = contract
@@ -226,6 +229,7 @@ fn remove_field_tag(field: &mut Field, tag: &str) -> Option<String> {
         }
         _ => false,
     };
+
     existed.then(|| format!("@{tag}"))
 }
 
@@ -263,6 +267,7 @@ mod tests {
             .iter()
             .map(|loss| format!("{}: {}", loss.at, loss.message))
             .collect();
+
         assert_eq!(
             write::file(&imported.contracts).unwrap(),
             "Contract: T\n\n  a  string  @default(\"x\")  \"about a\"\n  b  int64\n  c  date\n\n  @unique(a)\n  @rule \"even\": b > 1\n  @references(b, Other.b)\n"

@@ -44,6 +44,7 @@ fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<CommentedLine>> {
             )
         })
         .collect();
+
     let (mut lines, mut above, mut start) = (Vec::new(), Vec::new(), range.start);
     for line in text.get(range)?.split('\n') {
         let end = start + line.len();
@@ -59,6 +60,7 @@ fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<CommentedLine>> {
         let comment = comment
             .map(|(_, comment)| comment.to_owned())
             .unwrap_or_default();
+
         match (code.is_empty(), comment.is_empty()) {
             (true, true) => {}
             (true, false) => above.push(comment),
@@ -70,6 +72,7 @@ fn lines(text: &str, item: &SyntaxNode) -> Option<Vec<CommentedLine>> {
         }
         start = end + 1;
     }
+
     Some(lines)
 }
 
@@ -83,6 +86,7 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
         .iter()
         .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))
         .collect();
+
     // The new line of each old one.
     let same = |line: &CommentedLine| codes.iter().position(|code| *code == line.code);
     let similar = |line: &CommentedLine| {
@@ -94,6 +98,7 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
         .iter()
         .map(|line| same(line).or_else(|| similar(line)))
         .collect();
+
     let mut above: BTreeMap<usize, Vec<String>> = BTreeMap::new();
     let mut behind: BTreeMap<usize, String> = BTreeMap::new();
     for (at, line) in old.iter_mut().enumerate() {
@@ -120,6 +125,7 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
             None => {}
         }
     }
+
     let mut out = Vec::new();
     for (at, line) in new.iter().copied().chain([""]).enumerate() {
         out.extend(
@@ -137,6 +143,7 @@ pub(crate) fn replace(text: &str, item: &SyntaxNode, new: &str) -> Option<String
             );
         }
     }
+
     let range = extent(text, item)?;
     Some(format!(
         "{}{}{}",

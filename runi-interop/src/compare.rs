@@ -16,6 +16,7 @@ pub(crate) fn losses(format: &str, original: &Contract, reimported: &Contract) -
         &contract(reimported),
         &mut losses,
     );
+
     let same = original.fields.len() == reimported.fields.len();
     for (i, field) in original.fields.iter().enumerate() {
         let at = format!("{}.{}", original.name, field.name);
@@ -39,6 +40,7 @@ pub(crate) fn losses(format: &str, original: &Contract, reimported: &Contract) -
             )),
         }
     }
+
     losses
 }
 
@@ -102,6 +104,7 @@ fn items(
         };
         losses.push(Loss::new(at, format!("{format} {how} {what} (`{name}`)")));
     }
+
     for item in reimported.iter().filter(|item| {
         !original
             .iter()
@@ -112,6 +115,7 @@ fn items(
             format!("{format} adds {what} (`{}`)", identity(item)),
         ));
     }
+
     if losses.len() == before {
         losses.push(Loss::new(
             at,
@@ -156,6 +160,7 @@ fn compare(
         };
         losses.push(Loss::new(at, message));
     }
+
     for key in reimported.keys().filter(|key| !original.contains_key(*key)) {
         losses.push(Loss::new(at, format!("{format} adds {}", tag(key))));
     }

@@ -85,11 +85,13 @@ pub fn generate(
             comments_lost: false,
         });
     };
+
     let parsed = parse(old, FileKind::Contract);
     let (file, problems) = lower::contracts("", &parsed);
     if let Some(problem) = problems.iter().find(|problem| problem.is_error()) {
         return Err(GenerateError::Broken(problem.message.clone()));
     }
+
     let mut all = file.contracts;
     let Some(index) = all.iter().position(|contract| contract.name == new.name) else {
         // The file contains only other contracts; this one is appended.
@@ -104,6 +106,7 @@ pub fn generate(
             comments_lost: false,
         });
     };
+
     let before = all.get(index).cloned().unwrap_or_else(|| new.clone());
     let (contract, kept) = merge(new, &before, earlier);
     let removed = before
@@ -121,6 +124,7 @@ pub fn generate(
             comments_lost: false,
         });
     }
+
     let item = parsed
         .syntax()
         .children()
@@ -137,6 +141,7 @@ pub fn generate(
     if let Some(slot) = all.get_mut(index) {
         slot.clone_from(&contract);
     }
+
     let (text, comments_lost) = match patched
         .filter(|text| defines(text, &all))
         .or_else(|| replaced().filter(|text| defines(text, &all)))
@@ -144,6 +149,7 @@ pub fn generate(
         Some(text) => (text, false),
         None => (write::file(&all)?, has_comments(&parsed.syntax())),
     };
+
     Ok(Generated {
         contract,
         text,
@@ -161,6 +167,7 @@ pub fn drop_unknown_references(sources: &mut [(String, Imported)], known: &[Stri
         .flat_map(|(_, imported)| &imported.contracts)
         .map(|contract| contract.name.clone())
         .collect();
+
     for (_, imported) in sources {
         for contract in &mut imported.contracts {
             let (kept, gone): (Vec<Reference>, Vec<Reference>) =
@@ -207,6 +214,7 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
     {
         return None;
     }
+
     let lines: Vec<SyntaxNode> = item
         .children()
         .filter(|child| child.kind() == SyntaxKind::Field)
@@ -214,6 +222,7 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
     if lines.len() != before.fields.len() || lines.is_empty() {
         return None;
     }
+
     // Fields can be added and removed, but the others must keep their order.
     let stay: Vec<&str> = before
         .fields
@@ -230,6 +239,7 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
     if stay != order {
         return None;
     }
+
     let mut edits: Vec<(std::ops::Range<usize>, String)> = Vec::new();
     for (field, line) in before.fields.iter().zip(&lines) {
         let range = usize::from(line.text_range().start())..usize::from(line.text_range().end());
@@ -247,6 +257,7 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
             }
         }
     }
+
     let mut previous: Option<&str> = None;
     for field in &after.fields {
         if before.field(&field.name).is_none() {
@@ -269,6 +280,7 @@ fn patch(old: &str, item: &SyntaxNode, before: &Contract, after: &Contract) -> O
             previous = Some(&field.name);
         }
     }
+
     // The sort is stable, so fields that are inserted at the same location keep their order.
     let mut text = String::with_capacity(old.len());
     let mut at = 0;
@@ -290,6 +302,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
     let plain = Contract::new(&new.name);
     let mut out = new.clone();
     let mut keep = |part: &str| kept.push(part.to_owned());
+
     /// Keeps the old value if the new one is not set.
     macro_rules! fill {
         ($($part:ident: $word:literal),* $(,)?) => {$(
@@ -304,6 +317,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
         compatibility: "@compatibility", freshness: "@freshness", retention: "@retention", deprecated: "@deprecated", on_fail: "@on_fail",
         drift: "@drift",
     );
+
     merge_keys(&mut out, old, earlier, &mut keep);
     for rule in old
         .rules
@@ -316,6 +330,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
         out.rules.push(rule.clone());
         keep(&format!("@rule \"{}\"", rule.title));
     }
+
     for reference in old.references.iter().filter(|old| {
         !new.references
             .iter()
@@ -327,6 +342,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
         out.references.push(reference.clone());
         keep(&format!("@references({})", reference.column));
     }
+
     for renamed in old
         .renamed
         .iter()
@@ -335,6 +351,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
         out.renamed.push(renamed.clone());
         keep(&format!("@renamed_from({})", renamed.from));
     }
+
     for name in old
         .reserved
         .iter()
@@ -343,6 +360,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
         out.reserved.push(name.clone());
         keep(&format!("@reserved({name})"));
     }
+
     for accept in old
         .accepted
         .iter()
@@ -351,6 +369,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
         out.accepted.push(accept.clone());
         keep(&format!("@accept({})", accept.rule));
     }
+
     for field in &mut out.fields {
         if let Some(before) = old.field(&field.name) {
             let words = merge_field(field, before, earlier);
@@ -359,6 +378,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
             }
         }
     }
+
     // A different order alone must not change the file.
     same_order(&mut out.keys, &old.keys);
     same_order(&mut out.rules, &old.rules);
@@ -366,6 +386,7 @@ pub fn merge(new: &Contract, old: &Contract, earlier: &[Earlier]) -> (Contract, 
     same_order(&mut out.renamed, &old.renamed);
     same_order(&mut out.reserved, &old.reserved);
     same_order(&mut out.accepted, &old.accepted);
+
     (out, kept)
 }
 
@@ -378,6 +399,7 @@ fn merge_keys(out: &mut Contract, old: &Contract, earlier: &[Earlier], mut keep:
             .all(|column| names.contains(&column.as_str()))
     };
     let primary = out.keys.iter().any(|key| key.primary);
+
     for key in old
         .keys
         .iter()
@@ -395,6 +417,7 @@ fn merge_keys(out: &mut Contract, old: &Contract, earlier: &[Earlier], mut keep:
             keep(if key.primary { "@key" } else { "@unique" });
         }
     }
+
     out.keys.sort_by_key(|key| !key.primary);
 }
 
@@ -435,6 +458,7 @@ fn merge_field(field: &mut Field, old: &Field, earlier: &[Earlier]) -> Vec<&'sta
             contract.field(&old.name).is_some_and(has_part)
         })
     };
+
     macro_rules! fill {
         ($($($part:ident).+: $word:literal),* $(,)?) => {$(
             if field.$($part).+.is_none() && old.$($part).+.is_some() && !is_from_source(&|field| field.$($part).+ == old.$($part).+) {
@@ -443,6 +467,7 @@ fn merge_field(field: &mut Field, old: &Field, earlier: &[Earlier]) -> Vec<&'sta
             }
         )*};
     }
+
     if field.ty != old.ty && reads_json_as_text(&old.ty, &field.ty) {
         field.ty = old.ty.clone();
         words.push("the type");
@@ -458,6 +483,7 @@ fn merge_field(field: &mut Field, old: &Field, earlier: &[Earlier]) -> Vec<&'sta
         rules.unique: "@unique", rules.conversion: "@type", unit: "@unit", deprecated: "@deprecated", sensitivity.pii: "@pii",
         sensitivity.classification: "@classification",
     );
+
     let access = &old.sensitivity.access;
     if field.sensitivity.access.is_empty()
         && !access.is_empty()
@@ -466,6 +492,7 @@ fn merge_field(field: &mut Field, old: &Field, earlier: &[Earlier]) -> Vec<&'sta
         field.sensitivity.access.clone_from(&old.sensitivity.access);
         words.push("@access");
     }
+
     let description = &old.description;
     if field.description.is_empty()
         && !description.is_empty()
@@ -474,10 +501,12 @@ fn merge_field(field: &mut Field, old: &Field, earlier: &[Earlier]) -> Vec<&'sta
         field.description.clone_from(&old.description);
         words.push("the description");
     }
+
     // The source decides which fields are required, but it has no policies for rows that break the rule.
     if field.rules.required == Some(None) && matches!(old.rules.required, Some(Some(_))) {
         field.rules.required = old.rules.required;
         words.push("the policy of `@required`");
     }
+
     words
 }

@@ -39,6 +39,7 @@ pub fn table_contracts(tables: &[TableName]) -> BTreeMap<TableName, String> {
     for table in tables {
         by_name.entry(whole(&table.name)).or_default().push(table);
     }
+
     let mut wanted = Vec::new();
     for (name, same) in &by_name {
         for table in same {
@@ -58,6 +59,7 @@ pub fn table_contracts(tables: &[TableName]) -> BTreeMap<TableName, String> {
             ));
         }
     }
+
     // If `sales_orders` and `sales.orders` want the same name, the first one gets it.
     wanted.sort();
     let mut names = UniqueNames::default();

@@ -151,6 +151,7 @@ pub(crate) fn set_field(field: &mut Field, parts: &ContractParts) -> Result<(), 
                 .find(|(_, parts)| parts.contains(&part))
                 .map(|(group, _)| *group)
         };
+
         match (part.as_str(), group(part)) {
             ("type", _) => {
                 let written = value
@@ -182,6 +183,7 @@ pub(crate) fn set_field(field: &mut Field, parts: &ContractParts) -> Result<(), 
             }
             _ => return Err((part.clone(), "fields have no such property".to_owned())),
         }
+
         *field = serde_json::from_value(Value::Object(all))
             .map_err(|error| (part.clone(), error.to_string()))?;
     }
@@ -272,6 +274,7 @@ Contract: Full
     fn missing_parts_can_be_set() {
         let (file, _) = lower::contracts("", &parse(FULL, FileKind::Contract));
         let wanted = file.contracts.first().unwrap();
+
         let mut made = Contract::new("Made");
         let beyond = missing_contract_parts(&made, wanted);
         assert_eq!(beyond.get("name"), Some(&Value::from("Full")));
@@ -280,12 +283,14 @@ Contract: Full
             .filter(|(part, _)| part != "name")
             .collect();
         set_contract(&mut made, &parts).unwrap();
+
         for field in &wanted.fields {
             let mut bare = Field::new(&field.name, DataType::Boolean);
             let beyond = missing_field_parts(Some(&bare), field);
             set_field(&mut bare, &beyond).unwrap();
             made.fields.push(bare);
         }
+
         assert_eq!(
             made,
             Contract {

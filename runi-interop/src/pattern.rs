@@ -70,6 +70,7 @@ fn ascii_classes(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len());
     let mut class = false;
     let mut chars = pattern.chars();
+
     while let Some(c) = chars.next() {
         match c {
             '\\' => match chars.next() {
@@ -100,6 +101,7 @@ fn ascii_classes(pattern: &str) -> String {
             other => out.push(other),
         }
     }
+
     out
 }
 

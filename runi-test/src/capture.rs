@@ -162,8 +162,10 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
         .filter(|node| !inputs.locations.contains_key(&node.name))
         .map(|node| node.id)
         .collect();
+
     let mut pipeline = pipeline.clone();
     redirect_sources(&mut pipeline, inputs)?;
+
     let invalid = pipeline
         .sinks
         .iter()
@@ -181,6 +183,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
         route: Route::Invalid,
         ..quarantine
     });
+
     let dir = tempfile::tempdir().map_err(EngineError::io("create", std::env::temp_dir()))?;
     for (number, sink) in pipeline.sinks.iter_mut().enumerate() {
         sink.location = pipelines::location(dir.path(), &format!("{number}.arrow"), Format::Arrow);
@@ -195,9 +198,11 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
     if let Some(before) = &inputs.before {
         before.prepare(&mut pipeline, &previous, dir.path())?;
     }
+
     pipeline.quality.clear();
     pipeline.asserts.clear();
     pipeline.alerts.clear();
+
     let mut options = RunOptions::new(root);
     options.workers = Some(1);
     options.recorded = false;
@@ -206,6 +211,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
         .map(|reference| (reference.clone(), SecretOrigin::Test))
         .collect();
     let record = run_limited(&pipeline, &options, dir.path())?;
+
     let mut sinks = BTreeMap::new();
     for sink in &pipeline.sinks {
         let rows = match inputs
@@ -222,6 +228,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
             sinks.insert(sink.name.clone(), rows);
         }
     }
+
     let keys = pipeline
         .sinks
         .iter()
@@ -252,11 +259,13 @@ fn redirect_sources(pipeline: &mut Pipeline, inputs: &TestInputs) -> Result<(), 
                 source_name: node.name.clone(),
             });
         }
+
         if source.location.database_file().is_some() {
             return Err(CaptureError::Database {
                 source_name: node.name.clone(),
             });
         }
+
         // The engine keeps relative paths inside the root. An environment can set others.
         let path = Path::new(&source.location.path);
         let relative = path

@@ -41,6 +41,7 @@ impl TestCase {
                 _ => error.into(),
             })
         };
+
         let outcome = match &self.expected {
             TestExpectation::Golden(golden, root, planned) => captured().and_then(|captured| {
                 let mut outcome = golden::judge(golden, &captured, root)?;
@@ -66,6 +67,7 @@ impl TestCase {
                 properties::check(pipeline, intent, *settings)
             }
         };
+
         outcome.unwrap_or_else(Outcome::from)
     }
 
@@ -77,6 +79,7 @@ impl TestCase {
             .filter(|(new, old)| new != old)
             .map(|(new, _)| new)
             .collect();
+
         let case = match &self.expected {
             _ if changed.is_empty() => return self.run(mutant),
             TestExpectation::Tables(example) => example::scenario_case(mutant, example),
@@ -110,6 +113,7 @@ impl TestCase {
                 return self.run(mutant);
             }
         };
+
         case.map_or_else(Outcome::from, |case| case.run(mutant))
     }
 

@@ -184,6 +184,7 @@ pub(crate) fn compare_in_mode(
 ) -> Result<TableDiff, TestError> {
     let mut diff = TableDiff::default();
     let tables = tables(expected, schema, actual, mode, &mut diff)?;
+
     if scope == ComparedColumns::All {
         let names = schema.fields().iter().map(|field| field.name());
         diff.extra_columns = names
@@ -209,6 +210,7 @@ pub(crate) fn compare_in_mode(
             }
         }
     }
+
     let position = |name: &String| {
         diff.columns
             .iter()
@@ -222,6 +224,7 @@ pub(crate) fn compare_in_mode(
         .collect::<Option<_>>()
         .unwrap_or_default();
     diff.key = key.iter().map(|at| diff.columns[*at].clone()).collect();
+
     let pairs = tables.pairs(&key, mode.ordered);
     add_changed_rows(&mut diff, &tables, &pairs);
     diff.extra = tables
@@ -231,6 +234,7 @@ pub(crate) fn compare_in_mode(
         .filter(|(_, partner)| partner.is_none())
         .map(|(row, _)| row.clone())
         .collect();
+
     if mode.ordered {
         diff.extra_at = (0..pairs.expected.len())
             .filter(|at| pairs.expected[*at].is_none())
@@ -248,6 +252,7 @@ pub(crate) fn compare_in_mode(
             .filter(|moved| tables.is_same_row(moved.row - 1, moved.to - 1))
             .count();
     }
+
     Ok(diff)
 }
 
@@ -283,6 +288,7 @@ fn add_changed_rows(diff: &mut TableDiff, tables: &ComparedTables, pairs: &RowPa
             }
         }
     }
+
     let counted = diff
         .columns
         .iter()
@@ -301,6 +307,7 @@ fn add_changed_rows(diff: &mut TableDiff, tables: &ComparedTables, pairs: &RowPa
 fn disjoint(expected: &TestTable, output: &TestTable, diff: TableDiff) -> TableDiff {
     let [before, after] =
         [expected, output].map(|table| -> TestRow { vec![None; table.columns.len()] });
+
     TableDiff {
         disjoint: true,
         columns: expected
@@ -338,11 +345,13 @@ fn tables(
         is_valid: vec![true; expected.rows.len()],
         measures: Vec::new(),
     };
+
     for (index, name) in expected.columns.iter().enumerate() {
         let Ok(at) = schema.index_of(name) else {
             diff.missing_columns.push(name.clone());
             continue;
         };
+
         diff.columns.push(name.clone());
         let ty = schema.field(at).data_type();
         let texts: Vec<Option<&str>> = expected
@@ -372,6 +381,7 @@ fn tables(
                 }
             }
         }
+
         let mut rows = tables.actual.iter_mut();
         for batch in actual {
             canonical(batch.column(at))?
@@ -379,6 +389,7 @@ fn tables(
                 .zip(rows.by_ref())
                 .for_each(|(cell, row)| row.push(cell));
         }
+
         let mut of_column = None;
         if let Some(&tolerance) = mode.tolerances.get(name)
             && let Some((values, _)) = plain::values(ty, texts)?
@@ -412,6 +423,7 @@ fn tables(
         }
         tables.measures.push(of_column);
     }
+
     diff.unreadable.sort_by_key(|cell| cell.row);
     Ok(tables)
 }
@@ -452,6 +464,7 @@ pub(crate) fn canonical_texts(
             .map(|text| Ok(text.map(str::to_owned)))
             .collect());
     };
+
     let has_digit = |text: &str| text.bytes().any(|byte| byte.is_ascii_digit());
     let cells = texts
         .iter()

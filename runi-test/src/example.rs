@@ -63,6 +63,7 @@ pub(crate) fn step_case(
         lookup,
         inputs: &inputs,
     };
+
     let pipelines = build_pipelines(path, &feature, &lookup, engine, &|_| 1);
     let Some(pipeline) = pipelines.first() else {
         let checked = check_feature(path, &feature, &lookup, engine);
@@ -77,6 +78,7 @@ pub(crate) fn step_case(
             errors: errors.join("; "),
         });
     };
+
     let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
     let mut sources: Vec<ExampleSource<'_>> = inputs
         .iter()
@@ -188,6 +190,7 @@ fn step_inputs(
             vec![StepInput::new("given", contract, Arc::from(""), rows)],
         ));
     }
+
     let (mut args, mut inputs) = (example.args.clone(), Vec::new());
     for (param, contract) in &params {
         let known = lookup
@@ -200,6 +203,7 @@ fn step_inputs(
                 parameter: param.value.clone(),
             }
         })?;
+
         // The rows of an example are made up, so they are not sensitive.
         let mut contract = Contract {
             classification: None,
@@ -209,6 +213,7 @@ fn step_inputs(
             .fields
             .iter_mut()
             .for_each(|field| field.sensitivity = Sensitivity::default());
+
         args.items.retain(|arg| {
             arg.name
                 .as_ref()
@@ -223,6 +228,7 @@ fn step_inputs(
             to_table(table),
         ));
     }
+
     let mut names = example.input.iter().filter_map(|table| table.name.as_ref());
     if let Some(unknown) = names.find(|name| inputs.iter().all(|input| input.name != name.value)) {
         let known = quoted(params.iter().map(|(param, _)| &param.value));
@@ -242,6 +248,7 @@ pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<O
         .filter(|name| !captured.quarantines.contains(*name))
         .map(String::as_str)
         .collect();
+
     let mut differences: Vec<(String, TableDiff)> = Vec::new();
     let mut lacks_rows = false;
     for expected in &example.output {
@@ -260,6 +267,7 @@ pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<O
                     name: name.to_owned(),
                     sinks: sinks.join(", "),
                 })?;
+
         let expected = to_table(expected);
         let diff = if captured.quarantines.contains(name) {
             let (schema, batches) = quarantine_table(batches, &expected)?;
@@ -283,6 +291,7 @@ pub(crate) fn judge(example: &ExamplesBlock, captured: &CapturedRun) -> Result<O
             differences.push((name.to_owned(), diff));
         }
     }
+
     if differences.is_empty() {
         return Ok(Outcome::Passed);
     }
@@ -339,6 +348,7 @@ fn quarantine_table(
             rows.push(cells);
         }
     }
+
     // Without rows the columns are unknown, so none is reported as missing.
     let known =
         |name: &&String| rows.is_empty() || rows.iter().flatten().any(|(known, _)| known == *name);
@@ -349,6 +359,7 @@ fn quarantine_table(
             .map(|name| ArrowField::new(*name, ArrowType::Utf8, true))
             .collect::<Vec<_>>(),
     ));
+
     let arrays = names.iter().map(|name| {
         let cell = |row: &Vec<(String, Option<String>)>| {
             row.iter()
@@ -357,6 +368,7 @@ fn quarantine_table(
         };
         Arc::new(rows.iter().map(cell).collect::<StringArray>()) as ArrayRef
     });
+
     let options = arrow::array::RecordBatchOptions::new().with_row_count(Some(rows.len()));
     let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), arrays.collect(), &options)?;
     Ok((schema, vec![batch]))
@@ -384,6 +396,7 @@ fn column_arguments(
         let ParamType::Column(ty) = &param.ty.value else {
             continue;
         };
+
         let name = &param.name.value;
         let column = match args.named(name) {
             Some(value) => value.value.as_str().to_owned(),
@@ -398,11 +411,13 @@ fn column_arguments(
                 }
             },
         };
+
         if args.named(name).is_none() {
             args.items.push(argument(name, &column, param.name.range));
         }
         columns.insert(column, ty.clone());
     }
+
     Ok((args, columns))
 }
 
@@ -418,6 +433,7 @@ fn rows_contract(
             .find(|(need, _)| need.value == name)
             .map(|(_, ty)| ty.value.clone())
     };
+
     let mut names = rows.columns.clone();
     for name in step
         .needs
@@ -429,6 +445,7 @@ fn rows_contract(
             names.push(name.clone());
         }
     }
+
     let field = |name: String| {
         let ty = columns
             .get(&name)
@@ -465,6 +482,7 @@ fn feature_with_step(
         damaged: false,
         range,
     };
+
     let scenario = ScenarioDef {
         module: ModuleTag {
             layer: None,
@@ -501,6 +519,7 @@ fn feature_with_step(
         }],
         ..ScenarioDef::default()
     };
+
     FeatureFile {
         scenarios: vec![scenario],
         steps: vec![step.clone()],

@@ -42,6 +42,7 @@ impl Fingerprint {
             .get(bytes.end..)
             .and_then(|after| after.find('\n'))
             .map_or(text.len(), |at| bytes.end + at);
+
         // Blanks between quotes are values, and the quotes tell a text from a name.
         let pieces = text
             .get(start..end)
@@ -58,6 +59,7 @@ impl Fingerprint {
                 }
             })
             .collect();
+
         Self(*blake3::hash(json!([owner, words]).to_string().as_bytes()).as_bytes())
     }
 
@@ -111,6 +113,7 @@ impl Suite<'_> {
         let generated = |pipeline: &Pipeline, synthetic: &SyntheticNode| {
             ingredients(pipeline, synthetic, &contracts)
         };
+
         let fingerprint = |test: &Test<'_>| {
             let mut scenario = |pipeline: &Pipeline| {
                 scenarios
@@ -158,6 +161,7 @@ impl Suite<'_> {
                     ])
                 }
             };
+
             Some(Fingerprint(
                 *blake3::hash(
                     json!([test.name, test.path, settings.as_deref(), parts])
@@ -167,6 +171,7 @@ impl Suite<'_> {
                 .as_bytes(),
             ))
         };
+
         tests.iter().map(fingerprint).collect()
     }
 
@@ -289,6 +294,7 @@ fn digest(
         } else {
             Some(tree.stat(&path)?)
         };
+
         let content = if let Some(stat) = stat.filter(|stat| !stat.is_dir) {
             of_file(&path, stat)?
         } else {
@@ -307,5 +313,6 @@ fn digest(
         };
         hasher.update(format!("{path}\0{content}\0").as_bytes());
     }
+
     None
 }

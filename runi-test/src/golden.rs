@@ -54,6 +54,7 @@ pub(crate) fn case(
             .take_if(|_| extension(path) == Some("jsonl"));
         inputs.locations.insert(view.clone(), input);
     }
+
     if let Some((path, sink)) = golden
         .before
         .as_ref()
@@ -61,6 +62,7 @@ pub(crate) fn case(
     {
         inputs.before = Some(InitialRows::read(root, path, sink)?);
     }
+
     Ok(TestCase {
         pipeline: pipeline.clone(),
         inputs,
@@ -81,6 +83,7 @@ pub(crate) fn judge(
     } = output(golden, captured)?;
     let (schema, batches, path) = (rows.schema(), [rows], golden.output.as_str());
     let actual = || TestTable::from_batches(&schema, &batches);
+
     if !golden.mode.key.is_empty()
         && let Some((_, cells)) = repeated_key(&actual()?, &schema, &key)?
     {
@@ -89,6 +92,7 @@ pub(crate) fn judge(
             cells,
         });
     }
+
     let (expected, lines, problem) = read_expected(golden, root, &batches[0])?;
     // The first columns of the quarantine are the same in most rows, so they do not tell the reader which row has changed.
     let row_identity = ["stage", "row"].map(str::to_owned);
@@ -98,6 +102,7 @@ pub(crate) fn judge(
     {
         key = row_identity.into();
     }
+
     let mut diff = compare_in_mode(
         &expected,
         &schema,
@@ -108,6 +113,7 @@ pub(crate) fn judge(
             ..golden.mode.clone()
         },
     )?;
+
     diff.missing_columns.retain(|name| !left_out.contains(name));
     diff.problem = problem.or_else(|| other_schema(golden, &diff, &expected, &lines));
     if diff.problem.is_none()
@@ -122,9 +128,11 @@ pub(crate) fn judge(
             CORRECT,
         ));
     }
+
     if diff.is_empty() {
         return Ok(Outcome::Passed);
     }
+
     diff.output = Some(actual()?);
     let is_sink =
         captured.sinks.contains_key(&golden.sink) && !captured.quarantines.contains(&golden.sink);
@@ -176,6 +184,7 @@ fn read_expected(
         }
         Err(error) => return Err(TestError::InvalidGolden(error)),
     };
+
     if expected.columns.is_empty() && expected.rows.is_empty() {
         // A JSON file without rows has no column names, but a CSV file has.
         let rows = actual.num_rows();
@@ -194,6 +203,7 @@ fn read_expected(
             .map(|field| field.name().clone())
             .collect();
     }
+
     Ok((expected, lines, problem))
 }
 
@@ -219,6 +229,7 @@ fn other_schema(
         let cell = diff.unreadable.first()?;
         (lines.get(cell.row - 1).copied(), cell.to_string())
     };
+
     Some(GoldenProblem::new(
         &OTHER_SCHEMA,
         path,
@@ -305,6 +316,7 @@ fn location(path: &str, declared: Option<&Location>) -> Result<Location, TestErr
             ..declared.clone()
         });
     }
+
     let mut found = Location::from_path(path).ok_or_else(|| TestError::UnsupportedInput {
         path: path.to_owned(),
     })?;
@@ -321,6 +333,7 @@ fn location(path: &str, declared: Option<&Location>) -> Result<Location, TestErr
             ..declared.clone()
         };
     }
+
     if let Some(declared) =
         declared.filter(|declared| declared.format.name() == found.format.name())
     {
@@ -329,5 +342,6 @@ fn location(path: &str, declared: Option<&Location>) -> Result<Location, TestErr
             found.format = declared.format.clone();
         }
     }
+
     Ok(found)
 }

@@ -45,6 +45,7 @@ pub(crate) fn run_limited(
         drop(done);
         outcome
     });
+
     match outcome.error {
         Some(EngineError::Interrupted) if started.elapsed() > MAX_TIME => {
             Err(CaptureError::TooSlow {

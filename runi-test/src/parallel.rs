@@ -22,6 +22,7 @@ pub(crate) fn map<J: Send, R: Send>(
     let (sender, receiver) = sync_channel::<(usize, J)>(0);
     let (receiver, work) = (Arc::new(Mutex::new(receiver)), &work);
     let mut results = Vec::new();
+
     std::thread::scope(|scope| {
         let spawn = |_| {
             let receiver = Arc::clone(&receiver);
@@ -36,6 +37,7 @@ pub(crate) fn map<J: Send, R: Send>(
                 .spawn_scoped(scope, run)
                 .ok()
         };
+
         let workers: Vec<_> = (0..threads).filter_map(spawn).collect();
         drop(receiver);
         for job in jobs.enumerate() {
@@ -44,6 +46,7 @@ pub(crate) fn map<J: Send, R: Send>(
                 results.push((index, work(job)));
             }
         }
+
         drop(sender);
         for worker in workers {
             results.extend(
@@ -53,6 +56,7 @@ pub(crate) fn map<J: Send, R: Send>(
             );
         }
     });
+
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }

@@ -106,6 +106,7 @@ impl TestResult {
             Outcome::Failed { .. } | Outcome::Violated { .. } => "FAILED",
             Outcome::Broken { .. } => "BROKEN",
         };
+
         let mut out = format!("{status:>8} {} {} ({})\n", self.kind, self.name, self.place);
         match &self.outcome {
             Outcome::Passed | Outcome::Updated => {}
@@ -159,10 +160,12 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
         );
         line(out, format_args!("           help: {}", problem.help));
     }
+
     line(out, format_args!("         {sink}: {}", headline(diff)));
     for note in notes(diff, shown) {
         line(out, format_args!("           {note}"));
     }
+
     let whole = |cells: &TestRow, is_added: bool| {
         row_text(
             diff.columns
@@ -171,6 +174,7 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
                 .filter(|(column, _)| diff.has_cell(column, is_added)),
         )
     };
+
     for change in diff.changed.iter().take(shown) {
         write_changed_row(out, diff, change, is_golden);
     }
@@ -202,6 +206,7 @@ fn write_diff(out: &mut String, sink: &str, diff: &TableDiff, is_golden: bool, s
             ),
         );
     }
+
     let hidden = hidden_rows(diff, shown);
     if hidden > 0 {
         line(out, format_args!("           … and {hidden} more"));
@@ -218,6 +223,7 @@ fn write_changed_row(out: &mut String, diff: &TableDiff, change: &ChangedRow, is
             changed_texts(cell).map(|text| quoted(text.as_deref())),
         )
     });
+
     if is_golden {
         // Without a key, the first cells that stay the same tell the reader which row it is.
         let names_row = |name: &String| {
@@ -238,6 +244,7 @@ fn write_changed_row(out: &mut String, diff: &TableDiff, change: &ChangedRow, is
         } else {
             format!(" ({name})")
         };
+
         let cells: Vec<String> = texts
             .map(|(column, [old, new])| format!("{column} {old} → {new}"))
             .collect();
@@ -274,6 +281,7 @@ fn headline(diff: &TableDiff) -> String {
             plural(diff.extra.len() as u64, "row")
         );
     }
+
     let counts = [
         (diff.changed.len(), "changed"),
         (diff.missing.len(), "removed"),
@@ -285,6 +293,7 @@ fn headline(diff: &TableDiff) -> String {
     let Some((count, what)) = counts.next() else {
         return "no rows".to_owned();
     };
+
     let others: String = counts
         .map(|(count, what)| format!(", {} {what}", number(count as u64)))
         .collect();
@@ -318,6 +327,7 @@ fn notes(diff: &TableDiff, shown: usize) -> Vec<String> {
             };
             format!("unexpected column `{column}`{start}{}", values.join(", "))
         });
+
     let invalid = |InvalidCell {
                        row,
                        column,
@@ -331,6 +341,7 @@ fn notes(diff: &TableDiff, shown: usize) -> Vec<String> {
     };
     let input = (diff.is_synthetic && diff.problem.is_none())
         .then(|| "the input comes from `@synthetic`, so it changes with the contracts".to_owned());
+
     missing
         .chain(extra)
         .chain(diff.unreadable.iter().take(shown).map(invalid))

@@ -94,6 +94,7 @@ fn run(test: &Test<'_>, case: &TestCase, repeat: Repeat) -> TestRuns {
     let start = Instant::now();
     let attempt = || test.result(case.run(&case.pipeline));
     let mut all = TestRuns::once(attempt(), Duration::ZERO);
+
     while match repeat {
         // A finding has been repeated many times while its rows were shrunk.
         Repeat::Failures if matches!(all.result.outcome, Outcome::Violated { .. }) => false,
@@ -109,6 +110,7 @@ fn run(test: &Test<'_>, case: &TestCase, repeat: Repeat) -> TestRuns {
             all.result = result;
         }
     }
+
     TestRuns {
         flaky: all.failures > 0 && all.failures < all.runs,
         duration: start.elapsed(),

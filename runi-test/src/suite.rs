@@ -44,11 +44,13 @@ impl Selection {
         if names.is_empty() {
             return Ok(Self::default());
         }
+
         let scenarios: Vec<&ScenarioFacts> = workspace
             .scenarios()
             .map(|(_, scenario)| scenario)
             .collect();
         let steps: Vec<String> = workspace.lookup().step_names();
+
         let mut selected = SelectedSlugs::default();
         for name in names {
             let matching_steps: Vec<String> = steps
@@ -74,6 +76,7 @@ impl Selection {
             }
             selected.steps.extend(matching_steps);
         }
+
         Ok(Self {
             selected: Some(selected),
             properties: None,
@@ -182,6 +185,7 @@ impl<'a> Suite<'a> {
             else {
                 continue;
             };
+
             let lines = LineIndex::new(&text);
             let example_test = |owner: &str, example: &ExamplesBlock, definition| Test {
                 name: format!("{owner}: {}", example.title.value),
@@ -189,6 +193,7 @@ impl<'a> Suite<'a> {
                 line: lines.position(example.range.start()).line,
                 definition,
             };
+
             for step in feature
                 .steps
                 .iter()
@@ -202,6 +207,7 @@ impl<'a> Suite<'a> {
                     ));
                 }
             }
+
             for scenario in feature
                 .scenarios
                 .iter()
@@ -239,6 +245,7 @@ impl<'a> Suite<'a> {
                 }));
             }
         }
+
         tests
     }
 

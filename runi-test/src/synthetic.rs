@@ -66,6 +66,7 @@ pub(crate) fn generate(
         .map(|(_, contract)| (contract.name.clone(), synthetic.rows))
         .collect();
     let mut inputs = TestInputs::temporary()?;
+
     // A source whose key has few values gets fewer rows. References must not lead beyond them, so all sources are then written again.
     loop {
         let (before, mut rejected) = (options.rows_of.clone(), ExpectedRejections::new());
@@ -79,6 +80,7 @@ pub(crate) fn generate(
                 .insert(name.clone(), Location::new(file, Format::Arrow));
             rejected.push((name.clone(), violations));
         }
+
         if options.rows_of == before {
             return Ok((inputs, rejected));
         }
@@ -280,6 +282,7 @@ pub(crate) fn judge(
         })
         .collect();
     let expected = TestTable::new(["source", "row", "rules"], rows);
+
     let mut found = captured.quarantined();
     found.retain(|row| rejected.iter().any(|(source, _)| *source == row.stage));
     let actual = RecordBatch::try_from_iter([
@@ -300,6 +303,7 @@ pub(crate) fn judge(
             )),
         ),
     ])?;
+
     let diff = compare(&expected, &actual.schema(), &[actual])?;
     if !diff.is_empty() {
         return Ok(Outcome::Failed {
@@ -307,6 +311,7 @@ pub(crate) fn judge(
             quarantined: Vec::new(),
         });
     }
+
     let notes: Vec<String> = captured
         .record
         .stages
@@ -365,6 +370,7 @@ pub(crate) fn ingredients(
             .iter()
             .flat_map(|entry| &entry.binding.contract.references)
     };
+
     let (mut open, mut used): (Vec<&String>, _) = (
         sources(pipeline)
             .map(|(_, contract)| &contract.name)
@@ -388,6 +394,7 @@ pub(crate) fn ingredients(
             }
         }
     }
+
     let targets =
         references().filter(|reference| used.iter().any(|(name, _)| **name == reference.contract));
     let targets: BTreeSet<_> = targets

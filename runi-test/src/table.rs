@@ -124,6 +124,7 @@ impl TestTable {
                 });
             }
         };
+
         let bytes =
             runi_state::read_file(workspace, path, MAX_BYTES).map_err(|source| {
                 match source.kind() {
@@ -143,12 +144,14 @@ impl TestTable {
                 "the text is not UTF-8",
             )
         })?;
+
         let rows = text.strip_prefix('\u{feff}').unwrap_or(text);
         let read = if is_csv {
             Self::from_csv(rows)
         } else {
             Self::from_json(rows, schema)
         };
+
         match text.lines().position(|line| line.starts_with("<<<<<<< ")) {
             Some(at) if read.is_err() => {
                 Err(content(at + 1, "a merge has left its conflict markers"))
@@ -176,12 +179,14 @@ impl TestTable {
                 });
             }
         };
+
         if text.len() > MAX_BYTES {
             return Err(TableError::TooLarge {
                 path: path.to_owned(),
                 bytes: text.len(),
             });
         }
+
         let written = runi_state::path_without_links(workspace, path)
             .and_then(|path| runi_state::write_file(&path, text.as_bytes()));
         written.map_err(|source| TableError::Io {
@@ -196,11 +201,13 @@ impl TestTable {
         let Some((line, header)) = records.next() else {
             return Ok(Default::default());
         };
+
         let columns: Vec<String> = header.into_iter().map(|(cell, _)| cell).collect();
         let mut seen = BTreeSet::new();
         if let Some(duplicate) = columns.iter().find(|name| !seen.insert(*name)) {
             return Err(content(line, format!("duplicate column `{duplicate}`")));
         }
+
         let (mut rows, mut lines) = (Vec::new(), Vec::new());
         for (line, record) in records {
             if record.len() != columns.len() {
@@ -224,6 +231,7 @@ impl TestTable {
             );
             lines.push(line);
         }
+
         Ok((Self::new(columns, rows), lines))
     }
 
@@ -236,6 +244,7 @@ impl TestTable {
             .filter(|field| is_json(field.data_type()))
             .map(|field| field.name().as_str())
             .collect();
+
         let records = plain::json_records_with(text, &json).map_err(|message| {
             // The reader counts objects, but people look for a line.
             let object = message
@@ -256,6 +265,7 @@ impl TestTable {
                 },
             }
         })?;
+
         for (key, _) in records.iter().flatten() {
             if !table.columns.contains(key) {
                 table.columns.push(key.clone());
@@ -272,6 +282,7 @@ impl TestTable {
                 .rows
                 .push(table.columns.iter().map(&mut take).collect());
         }
+
         Ok((table, lines))
     }
 
@@ -338,6 +349,7 @@ impl TestTable {
                 .unwrap_or_else(|| Value::String(text.clone()))
                 .to_string()
         };
+
         let line = |row: &TestRow| {
             let cells = self.columns.iter().zip(row);
             let pairs = cells.map(|(column, cell)| {
@@ -367,6 +379,7 @@ impl TestTable {
                 table.unquoted.insert(field.name().clone());
             }
         }
+
         for batch in batches {
             let shown: Vec<TestRow> = batch
                 .columns()
@@ -382,6 +395,7 @@ impl TestTable {
                 );
             }
         }
+
         Ok(table)
     }
 }
@@ -412,6 +426,7 @@ fn json_lines_of_rows(text: &str) -> Vec<usize> {
             .map(|(_, number)| number)
             .collect();
     }
+
     let (mut lines, mut line, mut depth) = (Vec::new(), 1, 0_usize);
     let (mut is_text, mut is_escaped, mut is_next) = (false, false, true);
     for byte in text.bytes() {
@@ -430,6 +445,7 @@ fn json_lines_of_rows(text: &str) -> Vec<usize> {
             _ => {}
         }
     }
+
     lines
 }
 
@@ -442,6 +458,7 @@ fn csv_records(text: &str) -> Result<Vec<CsvRecord>, TableError> {
     let (mut cell, mut quoted, mut inside) = (String::new(), false, false);
     let (mut line, mut start) = (1, 1);
     let mut chars = text.chars().peekable();
+
     while let Some(c) = chars.next() {
         line += usize::from(c == '\n');
         match c {
@@ -466,6 +483,7 @@ fn csv_records(text: &str) -> Result<Vec<CsvRecord>, TableError> {
             other => cell.push(other),
         }
     }
+
     if inside {
         return Err(content(start, "a quoted cell is never closed"));
     }
@@ -473,6 +491,7 @@ fn csv_records(text: &str) -> Result<Vec<CsvRecord>, TableError> {
         record.push((cell, quoted));
         records.push((start, record));
     }
+
     Ok(records)
 }
 
@@ -492,6 +511,7 @@ mod tests {
             ..TestTable::new(["a", "b,c", "n"], rows)
         };
         let narrow = TestTable::new(["a"], vec![vec![None], vec![some("")], vec![some("null")]]);
+
         let dir = tempfile::tempdir().unwrap();
         for table in [wide, narrow] {
             for name in ["t.csv", "t.json", "t.jsonl"] {
@@ -504,6 +524,7 @@ mod tests {
                 );
             }
         }
+
         let written = std::fs::read_to_string(dir.path().join("t.jsonl")).unwrap();
         assert_eq!(written, "{\"a\": null}\n{\"a\": \"\"}\n{\"a\": \"null\"}\n");
     }

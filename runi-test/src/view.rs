@@ -56,6 +56,7 @@ pub fn write_arrow(
     let file = File::open(&path).map_err(EngineError::io("read", &path))?;
     // The copy can wait for its reader. If the process is killed then, the rows must not stay on the disk.
     drop(directory);
+
     let copy = || {
         let reader = FileReader::try_new(file, None)?;
         let mut writer = FileWriter::try_new(out, &reader.schema())?;
@@ -68,6 +69,7 @@ pub fn write_arrow(
         }
         writer.finish().map(|()| true)
     };
+
     match copy() {
         Ok(true) => Ok(()),
         Ok(false) => Err(EngineError::Interrupted),
@@ -100,6 +102,7 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
         on_fail: OnFail::Fail,
         ..Contract::new(&sink.name)
     };
+
     let mut sensitive = pipeline
         .nodes
         .get(sink.input.index())
@@ -117,6 +120,7 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
             .map(|column| column.name.clone()),
     );
     sensitive.extend(workspace.sensitive_in_output(&pipeline.slug, at, &contract)?);
+
     // With labels, the errors of the source do not quote a header, which may be a row.
     for field in contract
         .fields
@@ -125,6 +129,7 @@ pub fn reader_of(workspace: &Workspace, pipeline: &Pipeline, at: usize) -> Optio
     {
         field.sensitivity.pii = Some("other".to_owned());
     }
+
     let nodes = vec![Node {
         sensitive,
         ..pipelines::source(
@@ -163,6 +168,7 @@ fn write(
         .cloned()
         .collect();
     let shown = masked(pipeline, nodes, node, limit, file.clone());
+
     // One worker keeps the rows in their order.
     let workers = if limit.is_some() {
         options.workers
@@ -177,9 +183,11 @@ fn write(
             ..options.clone()
         },
     );
+
     if let Some(error) = outcome.error {
         return Err(error);
     }
+
     // A source quarantines malformed records under every policy.
     if let NodeKind::Source(source) = &node.kind
         && pipeline.labels.iter().any(|label| label == READS_OUTPUT)
@@ -198,6 +206,7 @@ fn write(
             message,
         });
     }
+
     Ok((dir, file.path.into()))
 }
 
@@ -220,6 +229,7 @@ pub fn masked(
         }
     };
     let columns: Vec<String> = node.schema.names().map(column).collect();
+
     let mut schema = node.schema.clone();
     schema
         .columns
@@ -227,6 +237,7 @@ pub fn masked(
         .filter(|column| is_hidden(&column.name))
         .for_each(|column| column.ty = DataType::String);
     let written = pipelines::sink_columns(&schema);
+
     let last = NodeId(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
     let limit = limit
         .map(|limit| format!(" limit {limit}"))
@@ -248,6 +259,7 @@ pub fn masked(
         contract: None,
         ..node.clone()
     });
+
     let sink = pipelines::sink("rows", last, location, written);
     Pipeline {
         nodes,

@@ -61,6 +61,7 @@ impl BuiltResource {
         } else {
             ""
         };
+
         Self {
             contract,
             location: format!("type=parquet, path=\"out/{folder}{}.parquet\"", resource.id),
@@ -132,12 +133,14 @@ impl<'p> ResourceBuilder<'p> {
                 .iter()
                 .for_each(|generic| tests.entry(generic.target).or_default().push(position));
         }
+
         let catalog = project
             .files
             .text("target/catalog.json")
             .ok()
             .and_then(|text| serde_json::from_str(&text).ok())
             .unwrap_or_default();
+
         let (states, built) = Default::default();
         let mut builder = Self {
             project,
@@ -149,6 +152,7 @@ impl<'p> ResourceBuilder<'p> {
             catalog,
             depth: 0,
         };
+
         let (tests, others): (Vec<_>, Vec<_>) = project
             .resources
             .iter()
@@ -161,6 +165,7 @@ impl<'p> ResourceBuilder<'p> {
             builder.add_reference(position);
             builder.build(position);
         }
+
         builder
     }
 
@@ -173,10 +178,12 @@ impl<'p> ResourceBuilder<'p> {
         else {
             return;
         };
+
         self.states.insert(position, BuildState::Started);
         self.depth += 1;
         let built = self.resource(position, resource);
         self.depth -= 1;
+
         self.states.insert(
             position,
             if matches!(built, Ok(None)) {
@@ -185,6 +192,7 @@ impl<'p> ResourceBuilder<'p> {
                 BuildState::Done
             },
         );
+
         match built {
             Ok(Some(mut built)) => {
                 self.add_rules(position, &mut built);
@@ -249,6 +257,7 @@ impl<'p> ResourceBuilder<'p> {
                 "its value at the import is now a constant",
             );
         }
+
         if effects.asks_for_target {
             let reason = format!(
                 "it is now always `{}`, and has only a `name` and a `type`",
@@ -257,6 +266,7 @@ impl<'p> ResourceBuilder<'p> {
             self.findings
                 .add(Effect::Changed, &location("target"), "`target`", &reason);
         }
+
         for name in &effects.defaults {
             self.findings.add(
                 Effect::Changed,
@@ -292,6 +302,7 @@ impl<'p> ResourceBuilder<'p> {
         for (key, value) in effects.config {
             set(&mut config, &key, value, resource.line_with(&key));
         }
+
         let tests_disabled = resource.kind == Kind::Test
             && effects
                 .reads
@@ -300,6 +311,7 @@ impl<'p> ResourceBuilder<'p> {
         if tests_disabled || !self.is_enabled(position, &mut config)? {
             return Ok(None);
         }
+
         let mut built = match resource.kind {
             Kind::Seed => self.seed(position, resource, &mut config)?,
             Kind::Source => self.source(position, resource, &mut config)?,
@@ -317,6 +329,7 @@ impl<'p> ResourceBuilder<'p> {
             Kind::Test => built.warns = self.test_settings(position, resource, &mut config)?,
             _ => {}
         }
+
         self.describe(position, resource, &mut config, &mut built);
         config
             .iter()
@@ -337,6 +350,7 @@ impl<'p> ResourceBuilder<'p> {
                 .reads
                 .iter()
                 .any(|read| !self.states.contains_key(read));
+
             for read in &effects.reads {
                 let Some(other) = self.project.resources.get(*read) else {
                     continue;
@@ -357,6 +371,7 @@ impl<'p> ResourceBuilder<'p> {
                     ));
                 }
             }
+
             if sql.is_ok() || !is_new {
                 return Ok((sql?, effects));
             }
@@ -380,9 +395,11 @@ impl<'p> ResourceBuilder<'p> {
             .iter()
             .filter_map(|(id, read)| Some(((*id).to_owned(), self.built.get(read)?.schema())))
             .collect();
+
         let translation = sql::translate(&sql, project.dialect, &relations);
         let translation = translation
             .map_err(|remark| Rejection::new(&resource.line_with(&remark.near), remark.reason))?;
+
         for remark in &translation.remarks {
             self.changed(resource, &resource.line_with(&remark.near), &remark.reason);
         }
@@ -391,6 +408,7 @@ impl<'p> ResourceBuilder<'p> {
             let reason = "`is_incremental()` is false, so each run reads all rows; `since=` in a source reads only new ones";
             self.changed(resource, &resource.line_with("is_incremental"), reason);
         }
+
         for column in translation
             .schema
             .columns
@@ -412,6 +430,7 @@ impl<'p> ResourceBuilder<'p> {
                 );
             }
         }
+
         let inputs = translation
             .inputs
             .into_iter()
@@ -435,6 +454,7 @@ impl<'p> ResourceBuilder<'p> {
             || Place::new(super::PROJECT_FILE, 1),
             |setting| setting.location.clone(),
         );
+
         match self
             .take(position, config, "materialized")?
             .as_deref()
@@ -493,6 +513,7 @@ impl<'p> ResourceBuilder<'p> {
             .filter(|strategy| strategy == "timestamp" || strategy == "check");
         let strategy = strategy
             .ok_or_else(|| reject("only the strategies `timestamp` and `check` can be imported"))?;
+
         let local = DataType::Timestamp {
             unit: runi_model::types::TimeUnit::Microsecond,
             zone: None,
@@ -512,6 +533,7 @@ impl<'p> ResourceBuilder<'p> {
                 }
             }
         };
+
         if config
             .remove("check_cols")
             .is_none_or(|setting| setting.value != "all")
@@ -534,6 +556,7 @@ impl<'p> ResourceBuilder<'p> {
                 );
             }
         }
+
         let reason = "its history starts empty; it has `valid_from` and `valid_to`, but not `dbt_scd_id` and `dbt_updated_at`";
         self.changed(resource, &resource.location, reason);
         built
@@ -579,6 +602,7 @@ impl<'p> ResourceBuilder<'p> {
                         );
                         String::new()
                     });
+
                 let column = built.column(&name);
                 match built
                     .contract
@@ -600,6 +624,7 @@ impl<'p> ResourceBuilder<'p> {
                 }
             }
         }
+
         let group = config
             .remove("group")
             .and_then(|group| self.project.groups.get(&plain(&group.value)));
@@ -615,6 +640,7 @@ impl<'p> ResourceBuilder<'p> {
                 .as_object()
                 .is_none_or(|entries| !entries.is_empty())
         });
+
         built.contract.owner = owner.map(|owner| {
             let part = |key: &str| owner.get(key).map(|part| one_line(&plain(part)));
             Owner {
@@ -666,6 +692,7 @@ fn keep_rows(
     {
         field.rules.required = Some(None);
     }
+
     built.contract.keys.push(Key {
         columns,
         primary: true,

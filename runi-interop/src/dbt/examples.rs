@@ -27,6 +27,7 @@ impl ResourceBuilder<'_> {
             ))
         });
         let (position, model, built) = model.ok_or_else(|| reject("its model is not imported"))?;
+
         let is_default = |(name, value): (&str, &DocumentNode)| {
             name == "is_incremental" && value.to_value() == false
         };
@@ -39,6 +40,7 @@ impl ResourceBuilder<'_> {
         {
             return Err(reject("an example cannot have `overrides`"));
         }
+
         let title = text(&unit.node, "name")
             .unwrap_or_default()
             .replace(|c: char| !c.is_alphanumeric(), " ");
@@ -47,6 +49,7 @@ impl ResourceBuilder<'_> {
             "\n  Examples: {}\n",
             one_line(&title).replace(" with ", " having ")
         );
+
         for given in items(&unit.node, "given") {
             let input = format!("{{{{ {} }}}}", text(given, "input").unwrap_or_default());
             let (rendered, effects) = self.jinja.render(
@@ -69,6 +72,7 @@ impl ResourceBuilder<'_> {
                 None => {}
             }
         }
+
         let expected = unit
             .node
             .get("expect")
@@ -111,6 +115,7 @@ impl ResourceBuilder<'_> {
                     })?)?,
                     None => text(node, "rows").unwrap_or_default(),
                 };
+
                 let records = read_csv(&csv, b',', location)?;
                 let Some((header, rows)) = records.split_first() else {
                     return Ok(Vec::new());
@@ -141,6 +146,7 @@ impl ResourceBuilder<'_> {
     ) -> Result<String, ImportRejection> {
         let location = ProjectLocation::new(&unit.file, node.line);
         let rows = self.rows(node, &location)?;
+
         let mut header: Vec<String> = Vec::new();
         for (name, _) in rows.iter().flatten() {
             let column = built.column(name).ok_or_else(|| {
@@ -159,6 +165,7 @@ impl ResourceBuilder<'_> {
                     .map(|field| field.name.clone()),
             );
         }
+
         let cell = |value: Option<&String>| match value {
             None => Some("null".to_owned()),
             Some(text) if text == "null" => write::text(text),
@@ -169,6 +176,7 @@ impl ResourceBuilder<'_> {
                 .map(|cells| format!("      | {} |\n", cells.join(" | ")))
                 .ok_or_else(|| ImportRejection::new(&location, "a cell contains a line break"))
         };
+
         let mut table = line(header.iter().map(|name| cell(Some(name))).collect())?;
         for row in &rows {
             let value = |column: &String| {

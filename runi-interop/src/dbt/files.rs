@@ -66,6 +66,7 @@ impl ProjectFiles {
             ImportRejection::new(&ProjectLocation::new(path, 1), error.to_string())
         };
         let real = self.resolve(path).map_err(reject)?;
+
         // A seed that is a link to `.env` or `profiles.yml` would copy passwords into the workspace.
         if real.extension() != Path::new(path).extension() {
             return Err(reject(ProjectFileError::LinkToOtherKind {
@@ -82,6 +83,7 @@ impl ProjectFiles {
                 limit_mib: bytes >> 20,
             }));
         }
+
         let text = std::fs::read_to_string(real).map_err(|error| {
             reject(ProjectFileError::Unreadable {
                 path: path.to_owned(),
@@ -138,6 +140,7 @@ impl ProjectFiles {
         } else {
             Vec::new()
         };
+
         while let Some((folder, depth)) = open.pop() {
             let names = if depth > MAX_DEPTH || depth > 0 && self.root.join(&folder).is_symlink() {
                 Err(ProjectFileError::NotTraversable)
@@ -160,6 +163,7 @@ impl ProjectFiles {
                 }
             }
         }
+
         found.sort();
         found
     }

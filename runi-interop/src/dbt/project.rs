@@ -122,6 +122,7 @@ impl DbtProject {
             .map_err(|rejection| unreadable(&rejection.reason, Some(rejection.location.line)))?;
         let name =
             text(&settings, "name").ok_or_else(|| unreadable("the key `name` is missing", None))?;
+
         let (target, output) = profile(&files, &settings).unzip();
         let adapter = output.as_ref().and_then(|output| text(output, "type"));
         let dialect = options.dialect.or_else(|| Dialect::named(adapter.as_deref()?)).unwrap_or_else(|| {
@@ -130,6 +131,7 @@ impl DbtProject {
             Dialect::DuckDb
         });
         let library = MacroLibrary::new(&name, dialect, target.unwrap_or_else(|| "dev".to_owned()));
+
         let mut project = Self {
             files,
             name,
@@ -146,9 +148,11 @@ impl DbtProject {
             settings,
             taken: BTreeSet::from([ONE_ROW.replace('_', "")]),
         };
+
         project.read_variables(options);
         project.read_packages(findings);
         project.read_files(findings);
+
         for key in ["on-run-start", "on-run-end", "dispatch"]
             .into_iter()
             .filter(|key| project.settings.get(key).is_some())
@@ -171,6 +175,7 @@ impl DbtProject {
                 "the files that it names are imported, too",
             );
         }
+
         Ok(project)
     }
 
@@ -220,6 +225,7 @@ impl DbtProject {
                     continue;
                 }
             };
+
             let (name, location) = (
                 text(&settings, "name").unwrap_or_default(),
                 ProjectLocation::new(&file, 1),
@@ -236,6 +242,7 @@ impl DbtProject {
                 below("macro-paths", "macros"),
                 below("model-paths", "models"),
             );
+
             for file in macros {
                 match self.files.text(&file) {
                     Ok(code) => self.library.add(&name, &file, &code),
@@ -293,6 +300,7 @@ impl DbtProject {
                 }
             }
         }
+
         for (document, inner) in &documents {
             self.read_properties(
                 document,
@@ -315,6 +323,7 @@ impl DbtProject {
         };
         let (name, extension) = last.rsplit_once('.').unwrap_or((last, ""));
         let location = ProjectLocation::new(file, 1);
+
         match (section, folders.first().map(String::as_str), extension) {
             (_, _, "md") | ("macro", _, "sql") | ("test", Some("generic"), "sql") => {
                 self.library.add(&self.name, file, &self.files.text(file)?);
@@ -378,6 +387,7 @@ impl DbtProject {
             ),
             _ => {}
         }
+
         Ok(())
     }
 
@@ -404,6 +414,7 @@ impl DbtProject {
             }
             self.by_name.insert(name.to_owned(), position);
         }
+
         let mut config = ResourceConfig::new();
         for section in [format!("{kind}s"), format!("data_{kind}s")] {
             let mut level = self.settings.get(&section);
@@ -429,6 +440,7 @@ impl DbtProject {
                 level = path.next().and_then(|part| node.get(part));
             }
         }
+
         let first = (kind != DbtResourceKind::Model).then(|| format!("{kind}s"));
         let parts = first
             .into_iter()
@@ -436,6 +448,7 @@ impl DbtProject {
             .filter(|part| !part.is_empty());
         let folder = parts.map(|part| part + "/").collect();
         let id = self.new_id(name);
+
         self.resources.push(DbtResource {
             kind,
             name: name.to_owned(),

@@ -67,6 +67,7 @@ impl DbtProject {
                 let name = text(node, "name").unwrap_or_default();
                 let subject = format!("`{name}` in `{section}`");
                 let mut read = Ok(());
+
                 match (section, text(node, "relation")) {
                     ("snapshots", Some(relation)) => {
                         let added = self.add(
@@ -111,6 +112,7 @@ impl DbtProject {
                         "the import does not translate it",
                     ),
                 }
+
                 if let Err(rejection) = read {
                     findings.reject(&subject, &rejection);
                 }
@@ -142,6 +144,7 @@ impl DbtProject {
                     .map(|position| (number, *position)),
             );
         }
+
         versions.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
         let latest = text(&entry.node, "latest_version")
             .or_else(|| versions.last().map(|(number, _)| number.clone()));
@@ -171,6 +174,7 @@ impl DbtProject {
                 format!("{source}.{name}"),
                 text(node, "identifier").unwrap_or(name),
             );
+
             let is_seed = |position: &usize| {
                 self.resources
                     .get(*position)
@@ -187,6 +191,7 @@ impl DbtProject {
                     String::new(),
                 )?,
             };
+
             if seed.is_none() {
                 self.configure(position, entry);
             }
@@ -194,6 +199,7 @@ impl DbtProject {
             let Some(resource) = self.resources.get_mut(position) else {
                 continue;
             };
+
             if seed.is_some() {
                 // Such seeds are often disabled, because they are loaded only once.
                 resource.config.remove("enabled");
@@ -224,6 +230,7 @@ impl DbtProject {
                     });
             }
         }
+
         Ok(())
     }
 
@@ -255,6 +262,7 @@ impl DbtProject {
             return;
         };
         resource.properties.push(entry.clone());
+
         let columns = items(&entry.node, "columns");
         for (key, node) in columns
             .iter()
@@ -263,6 +271,7 @@ impl DbtProject {
         {
             findings.ignore(&ProjectLocation::new(&entry.file, node.line), key);
         }
+
         for (column, node) in [(None, &entry.node)]
             .into_iter()
             .chain(columns.iter().map(|column| (text(column, "name"), column)))
@@ -296,6 +305,7 @@ impl DbtProject {
                 .map(|(name, body)| (name.to_owned(), body))
         });
         let (name, body) = named.ok_or_else(|| ImportRejection::new(location, "it has no name"))?;
+
         let nested = |key: &str| body.get(key).into_iter().flat_map(entries);
         let (settings, given): (Vec<_>, Vec<_>) =
             entries(body).partition(|(key, _)| OF_TESTS.contains(key));
@@ -310,6 +320,7 @@ impl DbtProject {
             .remove("column_name")
             .and_then(|name| name.as_str().map(str::to_owned))
             .or(column);
+
         let tested = self
             .resources
             .get(target)
@@ -322,6 +333,7 @@ impl DbtProject {
         ];
         let title = text(body, "name")
             .unwrap_or_else(|| parts.into_iter().flatten().collect::<Vec<_>>().join("_"));
+
         let position = self.add(
             DbtResourceKind::Test,
             &title,

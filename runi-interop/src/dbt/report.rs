@@ -198,6 +198,7 @@ impl DbtFindings {
             "constraints" => "add the rules to the contract",
             _ => "the import does not translate it",
         };
+
         self.add(Effect::Ignored, location, &format!("`{key}`"), reason);
     }
 }

@@ -128,6 +128,7 @@ impl ResourceBuilder<'_> {
         let (header, rows) = records
             .split_first()
             .ok_or_else(|| ImportRejection::new(&location, "the file has no header"))?;
+
         let declared = config.remove("column_types");
         let is_null =
             |cell: &str| cell.trim().is_empty() || cell.trim().eq_ignore_ascii_case("null");
@@ -159,12 +160,14 @@ impl ResourceBuilder<'_> {
                     ty
                 }
             };
+
             schema.columns.push(Column {
                 name: name.to_lowercase(),
                 ty,
                 nullable: true,
             });
         }
+
         if header.iter().any(|name| name != name.to_lowercase()) {
             self.changed(
                 resource,
@@ -172,6 +175,7 @@ impl ResourceBuilder<'_> {
                 "the names of its columns are now in lower case",
             );
         }
+
         // DuckDB reads the file itself, and keeps the text `null`.
         let keeps_texts = self.project.dialect == Dialect::DuckDb;
         let mut csv = csv_line(schema.names());
@@ -186,6 +190,7 @@ impl ResourceBuilder<'_> {
                 },
             ));
         }
+
         Ok(BuiltResource {
             csv: Some(csv),
             ..BuiltResource::new(resource, &schema)
@@ -209,6 +214,7 @@ impl ResourceBuilder<'_> {
                 .remove("external_location")
                 .map(|setting| setting.value)
         });
+
         if let Some(file) = external.as_ref().map(|file| {
             plain(file)
                 .replace("{name}", &table)
@@ -230,6 +236,7 @@ impl ResourceBuilder<'_> {
                 .csv(position, resource, config, &file)
                 .map_err(|rejection| ImportRejection::new(&resource.location, rejection.reason));
         }
+
         let mut built = BuiltResource::new(resource, &self.declared_columns(resource)?);
         let schema = self.take(position, config, "schema")?.unwrap_or_default();
         let quoted = |text: &str| {
@@ -238,6 +245,7 @@ impl ResourceBuilder<'_> {
             })
         };
         let table = quoted(&format!("{schema}.{table}"))?;
+
         let (data_location, reason) = match (self.project.dialect, &self.project.database) {
             (Dialect::DuckDb, Some(file)) => (
                 format!("type=duckdb, path={}, table={table}", quoted(file)?),
@@ -260,6 +268,7 @@ impl ResourceBuilder<'_> {
                 )
             }
         };
+
         self.changed(resource, &resource.location, &reason);
         built.location = data_location;
         // Whole numbers of all sizes are read as `int64`.
@@ -282,6 +291,7 @@ impl ResourceBuilder<'_> {
             .iter()
             .map(|column| (column.get("name").map(plain), column.get("type").map(plain)))
             .collect();
+
         let is_complete = !columns.is_empty();
         if !is_complete {
             let declared = resource
@@ -292,6 +302,7 @@ impl ResourceBuilder<'_> {
                 .map(|column| (text(column, "name"), text(column, "data_type")))
                 .collect();
         }
+
         let unknown = || {
             let reason = "the types of its columns are unknown; run `dbt docs generate`, or give each column a `data_type`";
             ImportRejection::new(&resource.location, reason)
@@ -305,6 +316,7 @@ impl ResourceBuilder<'_> {
                 nullable: true,
             });
         }
+
         if schema.columns.is_empty() {
             return Err(unknown());
         }

@@ -31,6 +31,7 @@ impl GenericTest {
                 filter.value
             );
         }
+
         let column = self
             .column
             .iter()
@@ -42,6 +43,7 @@ impl GenericTest {
                     .map(|(key, value)| format!(", {key}={}", expression(value))),
             )
             .collect();
+
         let name = self.name.rsplit_once('.').map_or_else(
             || format!("test_{}", self.name),
             |(package, name)| format!("{package}.test_{name}"),
@@ -94,6 +96,7 @@ fn add_rule(
         .fields
         .iter_mut()
         .find(|field| field.name == column)?;
+
     match generic.name.as_str() {
         "not_null" if has_only(&[]) => {
             field.rules.required = Some(
@@ -163,6 +166,7 @@ fn add_rule(
         }
         _ => return None,
     }
+
     Some(())
 }
 
@@ -220,6 +224,7 @@ impl<'p> ResourceBuilder<'p> {
             .warns(position, &mut config)
             .ok()?
             .then_some(OnFail::Warn);
+
         let changes_result = ["where", "error_if", "warn_if", "fail_calc"]
             .iter()
             .any(|key| config.contains_key(*key));
@@ -227,6 +232,7 @@ impl<'p> ResourceBuilder<'p> {
         if !is_plain || changes_result || tested.valid_from.is_some() {
             return None;
         }
+
         config
             .iter()
             .for_each(|(key, setting)| self.findings.ignore(&setting.location, key));
@@ -296,6 +302,7 @@ impl<'p> ResourceBuilder<'p> {
             .unit_tests
             .iter()
             .any(|unit| text(&unit.node, "model").as_ref() == Some(&tested.name));
+
         let to = format!("{{{{ {} }}}}", expression(generic.arguments.get("to")?));
         let position = *self
             .jinja
@@ -305,6 +312,7 @@ impl<'p> ResourceBuilder<'p> {
             .first()?;
         let parent = self.built.get(&position)?;
         let target = parent.column(generic.arguments.get("field")?.as_str()?)?;
+
         let fits = child.contract.field(&column)?.ty == parent.contract.field(&target)?.ty
             && parent.valid_from.is_none();
         if !fits
@@ -314,6 +322,7 @@ impl<'p> ResourceBuilder<'p> {
         {
             return None;
         }
+
         let view = format!("{}_keys", self.project.resources.get(position)?.id);
         Some((
             position,

@@ -46,6 +46,7 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportEr
             Err(rejection) => builder.findings.reject(&unit_subject(unit), &rejection),
         }
     }
+
     // Each iteration leaves something out, or ends the loop.
     let mut files = loop {
         let (files, mut rejected) = builder.files(&examples);
@@ -59,6 +60,7 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportEr
             builder.leave_out(position, &reason, &mut examples);
         }
     };
+
     let mut imported = Vec::new();
     for (position, resource, built) in builder.all() {
         let path = if resource.kind == DbtResourceKind::Source {
@@ -93,6 +95,7 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportEr
                 .map(|csv| (format!("data/{}.csv", resource.id), csv)),
         );
     }
+
     for (unit, _) in examples.values().flatten() {
         let reason = "the rows of an example must satisfy the rules of their contracts, and get values for required columns";
         builder.findings.add(
@@ -102,6 +105,7 @@ pub(super) fn write(mut builder: ResourceBuilder<'_>) -> Result<Import, ImportEr
             reason,
         );
     }
+
     files.insert(".gitignore".to_owned(), ".runi/\n/out/\n".to_owned());
     Ok(Import {
         dialect: project.dialect,
@@ -131,6 +135,7 @@ impl ResourceBuilder<'_> {
                     Err(error) => rejected.insert(position, error.to_string()),
                 };
             }
+
             if built.sql.is_some() || built.csv.is_some() {
                 let examples: String = examples
                     .get(&position)
@@ -152,6 +157,7 @@ impl ResourceBuilder<'_> {
                 files.insert(format!("data/{ONE_ROW}.csv"), "id\n1\n".to_owned());
             }
         }
+
         (files, rejected)
     }
 
@@ -164,12 +170,14 @@ impl ResourceBuilder<'_> {
                 None,
             )
         };
+
         let tree = Arc::new(MemoryTree::new(files.clone()));
         let mut workspace =
             Workspace::with_tree(tree, None).map_err(|error| failed(error.to_string()))?;
         let report = workspace
             .check(|| DataFusionEngine::shared().clone())
             .map_err(|error| failed(error.to_string()))?;
+
         let paths = self.all().flat_map(|(position, resource, _)| {
             [
                 (contract_path(resource), position),
@@ -194,6 +202,7 @@ impl ResourceBuilder<'_> {
                 )
             });
         }
+
         Ok(rejected)
     }
 
@@ -208,6 +217,7 @@ impl ResourceBuilder<'_> {
                     &ImportRejection::new(&unit.location(), &reason),
                 );
             }
+
             let Some(resource) = self
                 .project
                 .resources
@@ -219,6 +229,7 @@ impl ResourceBuilder<'_> {
             let Some(built) = self.built.remove(&position) else {
                 continue;
             };
+
             self.findings.reject(
                 &resource.subject(),
                 &ImportRejection::new(&resource.location, reason),
@@ -234,6 +245,7 @@ impl ResourceBuilder<'_> {
                     &ImportRejection::new(&test.location, &reason),
                 );
             }
+
             open.extend(
                 self.built
                     .iter()
@@ -250,6 +262,7 @@ impl ResourceBuilder<'_> {
             "[workspace]\nname = \"{}\"\n",
             name.as_deref().unwrap_or("imported")
         );
+
         if self
             .built
             .values()
@@ -272,6 +285,7 @@ impl ResourceBuilder<'_> {
         {
             manifest += "\n[lints]\nreference-unchecked = \"allow\" # the scenario that writes a table checks its references\n";
         }
+
         manifest
     }
 
@@ -290,6 +304,7 @@ impl ResourceBuilder<'_> {
                 "  @source(type=csv, path=\"data/{ONE_ROW}.csv\", contract=OneRow)"
             ));
         }
+
         let mut renames = Vec::new();
         for (view, input) in built
             .inputs
@@ -314,6 +329,7 @@ impl ResourceBuilder<'_> {
             }
         }
         lines.append(&mut renames);
+
         let step = if resource.kind == DbtResourceKind::Test {
             "Failures"
         } else {
@@ -331,6 +347,7 @@ impl ResourceBuilder<'_> {
                 "\n  @step(name={name}Version)\n    @do valid_from = {start}"
             ));
         }
+
         if resource.kind == DbtResourceKind::Test {
             let check = if built.warns {
                 "    @then \"the test finds no rows\": false\n    @on_fail(warn)\n".to_owned()
@@ -343,6 +360,7 @@ impl ResourceBuilder<'_> {
                 built.location
             );
         }
+
         // The compiler wants a proof for each required column.
         let is_proven = |name: &String| {
             built.sql.is_none() || built.valid_from.is_none() && built.never_null.contains(name)
@@ -358,6 +376,7 @@ impl ResourceBuilder<'_> {
         if !checks.is_empty() {
             lines.push(format!("{}\n    @on_fail(fail)", checks.join("\n")));
         }
+
         let mode = built
             .mode
             .map(|mode| format!(", mode={mode}"))

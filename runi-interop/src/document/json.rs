@@ -90,6 +90,7 @@ impl<'t> JsonParser<'t> {
                 ),
             ));
         }
+
         self.blanks();
         let line = self.line;
         let kind = match self.peek() {
@@ -125,6 +126,7 @@ impl<'t> JsonParser<'t> {
             self.pos += 1;
             return Ok(DocumentValue::Map(ObjectEntries::default()));
         }
+
         loop {
             self.blanks();
             if self.peek() != Some(b'"') {
@@ -137,9 +139,11 @@ impl<'t> JsonParser<'t> {
             if !seen.insert(key.clone()) {
                 return Err(self.invalid(format!("duplicate key `{key}`")));
             }
+
             self.blanks();
             self.expect(b':', "`:`")?;
             items.push((key, self.value(depth + 1)?));
+
             self.blanks();
             if self.peek() == Some(b'}') {
                 self.pos += 1;

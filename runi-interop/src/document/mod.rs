@@ -284,6 +284,7 @@ mod tests {
         let deep_yaml = (0..5_000)
             .map(|i| format!("{}a:\n", " ".repeat(i)))
             .collect::<String>();
+
         for text in [
             bomb.as_str(),
             "a: b: c",
@@ -294,6 +295,7 @@ mod tests {
             let error = DocumentNode::yaml("YAML", text).unwrap_err();
             assert!(matches!(error.code(), "E1001" | "E1002"), "{error}");
         }
+
         for text in [
             "",
             "{",
@@ -309,6 +311,7 @@ mod tests {
             let error = DocumentNode::json("JSON", text).unwrap_err();
             assert!(matches!(error.code(), "E1001" | "E1002"), "{error}");
         }
+
         let many = format!("[{}1]", "1,".repeat(MAX_NODES));
         for text in [" ".repeat(MAX_BYTES + 1), many] {
             assert_eq!(

@@ -71,6 +71,7 @@ impl DocumentReader {
                 ..Imported::default()
             });
         }
+
         self.problems.sort();
         let diagnostic = |problem: DocumentProblem| {
             foreign_part(

@@ -47,6 +47,7 @@ fn parse(format: &'static str, text: &str) -> Result<DocumentNode, ImportError> 
         strict_booleans: true,
         with_snippet: false,
     };
+
     serde_saphyr::from_str_with_options::<Spanned<RawYaml>>(text, options)
         .map(|root| node(root, text))
         .map_err(|error| {

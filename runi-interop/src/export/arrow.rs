@@ -40,6 +40,7 @@ pub fn schema(contract: &Contract) -> Schema {
             .map(|(key, value)| (format!("runi:{key}"), metadata_text(&key, &value)))
             .collect()
     };
+
     let fields: Vec<ArrowField> = contract
         .fields
         .iter()
@@ -56,6 +57,7 @@ pub fn schema(contract: &Contract) -> Schema {
             bare.with_metadata(all)
         })
         .collect();
+
     Schema::new_with_metadata(
         fields,
         metadata(parts::missing_contract_parts(&Contract::new(""), contract)),
@@ -117,6 +119,7 @@ fn type_json(ty: &ArrowType) -> Value {
         TimeUnit::Microsecond => "MICROSECOND",
         TimeUnit::Nanosecond => "NANOSECOND",
     };
+
     match ty {
         ArrowType::Boolean => json!({ "name": "bool" }),
         ArrowType::Int8 => int(8, true),

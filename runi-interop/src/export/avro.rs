@@ -47,9 +47,11 @@ impl AvroWriter {
         if !contract.doc.is_empty() {
             record.insert("doc".to_owned(), contract.doc.clone().into());
         }
+
         // The contract that an import returns without `runi:*` attributes. Everything else becomes such an attribute.
         let mut reimported = Contract::new(names::contract_name(&name));
         reimported.doc = crate::text::prose(&contract.doc);
+
         let mut columns = UniqueNames::default();
         let mut fields = Vec::new();
         for field in &contract.fields {
@@ -61,6 +63,7 @@ impl AvroWriter {
                     format!("the name becomes `{column}` in Avro"),
                 ));
             }
+
             let old_names = contract
                 .renamed
                 .iter()
@@ -76,11 +79,13 @@ impl AvroWriter {
                     to: column.clone(),
                     until: None,
                 }));
+
             let type_name = format!("{name}_{column}");
             fields.push(Value::Object(
                 self.field(field, &at, &column, &type_name, &aliases),
             ));
         }
+
         record.insert("fields".to_owned(), Value::Array(fields));
         for (key, value) in parts::missing_contract_parts(&reimported, contract) {
             record.insert(format!("runi:{key}"), value);
@@ -106,6 +111,7 @@ impl AvroWriter {
         if is_uuid && field.ty == DataType::String && field.default.is_none() {
             ty = json!({ "type": "string", "logicalType": "uuid" });
         }
+
         let default = field
             .default
             .as_deref()
@@ -116,6 +122,7 @@ impl AvroWriter {
             );
             self.losses.push(Loss::new(at, message));
         }
+
         let mut object = Map::new();
         object.insert("name".to_owned(), column.into());
         let nullable = !field.is_required();
@@ -135,6 +142,7 @@ impl AvroWriter {
         if !aliases.is_empty() {
             object.insert("aliases".to_owned(), json!(aliases));
         }
+
         for (key, value) in
             parts::missing_field_parts(field_without_attributes(&object).as_ref(), field)
         {
@@ -146,6 +154,7 @@ impl AvroWriter {
     /// The schema of a type. Records and enums get the given name.
     fn schema(&mut self, ty: &DataType, name: &str) -> Value {
         let logical = |base: &str, logical: &str| json!({ "type": base, "logicalType": logical });
+
         match ty {
             DataType::Boolean => "boolean".into(),
             DataType::Int8

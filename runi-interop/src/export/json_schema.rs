@@ -29,6 +29,7 @@ fn unchecked_parts(contract: &Contract) -> Vec<Loss> {
         );
         losses.push(Loss::new(&contract.name, message));
     }
+
     for key in &contract.keys {
         let message = format!(
             "validators do not check that ({}) is unique: a schema describes one row",
@@ -36,6 +37,7 @@ fn unchecked_parts(contract: &Contract) -> Vec<Loss> {
         );
         losses.push(Loss::new(&contract.name, message));
     }
+
     for field in &contract.fields {
         let mut add_loss = |message: String| {
             losses.push(Loss::new(
@@ -72,6 +74,7 @@ fn unchecked_parts(contract: &Contract) -> Vec<Loss> {
             );
         }
     }
+
     losses
 }
 
@@ -109,6 +112,7 @@ fn document_with(
         schema["deprecated"] = json!(true);
     }
     schema["type"] = json!("object");
+
     // `@key` rejects null, too.
     let is_required = |field: &Field| {
         field.is_required()
@@ -131,6 +135,7 @@ fn document_with(
         })
         .collect();
     schema["properties"] = Value::Object(properties);
+
     let required: Vec<&str> = contract
         .fields
         .iter()
@@ -140,6 +145,7 @@ fn document_with(
     if !required.is_empty() {
         schema["required"] = json!(required);
     }
+
     if contract.drift.extra == OnFail::Fail {
         schema["additionalProperties"] = json!(false);
     }
@@ -161,6 +167,7 @@ fn property(
     schema.extend(text_keywords(field));
     let mut set =
         |key: &str, value: Option<Value>| schema.extend(value.map(|value| (key.to_owned(), value)));
+
     if let Some(ValueRange {
         min,
         max,
@@ -181,6 +188,7 @@ fn property(
         set(low, number(min));
         set(high, number(max));
     }
+
     set(
         "default",
         field
@@ -191,6 +199,7 @@ fn property(
     if field.deprecated.is_some() {
         set("deprecated", Some(json!(true)));
     }
+
     schema.extend(keywords(extensions.cloned().unwrap_or_default()));
     schema
 }
@@ -201,6 +210,7 @@ pub(super) fn text_keywords(field: &Field) -> Map<String, Value> {
     let mut set = |key: &str, value: Option<Value>| {
         keywords.extend(value.map(|value| (key.to_owned(), value)))
     };
+
     if field.ty.is_textual() {
         let count = |text: &Option<String>| {
             text.as_ref()
@@ -231,6 +241,7 @@ pub(super) fn text_keywords(field: &Field) -> Map<String, Value> {
             field.rules.format.as_ref().map(|(format, _)| json!(format)),
         );
     }
+
     keywords
 }
 
@@ -248,6 +259,7 @@ fn data_type(ty: &DataType, nullable: bool) -> Map<String, Value> {
         );
         return schema;
     }
+
     let kind = match ty {
         DataType::Boolean => "boolean",
         ty if ty.is_integer() => "integer",
@@ -264,6 +276,7 @@ fn data_type(ty: &DataType, nullable: bool) -> Map<String, Value> {
             json!(kind)
         },
     );
+
     if let Some((min, max)) = ty.integer_bounds() {
         set("format", json!(ty.to_string()));
         // Readers assume 64 bits anyway.
@@ -278,6 +291,7 @@ fn data_type(ty: &DataType, nullable: bool) -> Map<String, Value> {
             );
         }
     }
+
     match ty {
         DataType::Float32 => set("format", json!("float")),
         DataType::Decimal { .. } => set("format", json!("decimal")),
@@ -311,6 +325,7 @@ fn data_type(ty: &DataType, nullable: bool) -> Map<String, Value> {
         ),
         _ => None,
     };
+
     schema
 }
 

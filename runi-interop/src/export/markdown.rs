@@ -22,6 +22,7 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
                 .join("\n")
         );
     }
+
     let properties = properties(contract);
     if !properties.is_empty() {
         page.push_str("\n| | |\n|---|---|\n");
@@ -29,6 +30,7 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
             let _ = writeln!(page, "| {what} | {} |", value.replace('|', "\\|"));
         }
     }
+
     page.push_str("\n## Fields\n\n| Field | Type | Constraints | Privacy | Description |\n|---|---|---|---|---|\n");
     for field in &contract.fields {
         let row = [
@@ -40,6 +42,7 @@ pub(super) fn export(contract: &Contract) -> ExportedText {
         ];
         let _ = writeln!(page, "| {} |", row.join(" | "));
     }
+
     add_section(&mut page, "Rules", rules(contract));
     add_section(&mut page, "Changes", changes(contract));
     ExportedText {
@@ -116,6 +119,7 @@ fn properties(contract: &Contract) -> Vec<(&'static str, String)> {
     if !contract.compliance.is_empty() {
         properties.push(("Compliance", escape(&contract.compliance.join(", "))));
     }
+
     let history = match &contract.compatibility.history {
         History::Last => String::new(),
         History::Transitive => ", with every earlier version".to_owned(),
@@ -125,6 +129,7 @@ fn properties(contract: &Contract) -> Vec<(&'static str, String)> {
         "Compatibility",
         format!("{}{history}", contract.compatibility.mode.as_str()),
     ));
+
     for key in &contract.keys {
         properties.push((
             if key.primary { "Key" } else { "Unique" },
@@ -157,6 +162,7 @@ fn properties(contract: &Contract) -> Vec<(&'static str, String)> {
             .to_owned(),
         ));
     }
+
     let drift = &contract.drift;
     if *drift != DriftPolicy::default() {
         let policies = [
@@ -177,6 +183,7 @@ fn properties(contract: &Contract) -> Vec<(&'static str, String)> {
         });
         properties.push(("Schema drift", policies.join(", ")));
     }
+
     properties
 }
 
@@ -229,6 +236,7 @@ fn constraints(contract: &Contract, field: &Field) -> String {
     if let Some(Key { on_fail, .. }) = &rules.unique {
         out.push(format!("unique{}", policy(*on_fail)));
     }
+
     out.extend(rules.range.as_ref().map(|range| bounds(range, "")));
     out.extend(rules.length.as_ref().map(|range| bounds(range, "length: ")));
     if let Some((pattern, on_fail)) = &rules.matches {
@@ -243,6 +251,7 @@ fn constraints(contract: &Contract, field: &Field) -> String {
     if let Some(on_fail) = rules.conversion {
         out.push(format!("convertible to its type{}", policy(Some(on_fail))));
     }
+
     for reference in contract
         .references
         .iter()
@@ -255,6 +264,7 @@ fn constraints(contract: &Contract, field: &Field) -> String {
             policy(reference.on_fail)
         ));
     }
+
     out.join("; ")
 }
 
@@ -272,6 +282,7 @@ fn privacy(field: &Field) -> String {
             .classification
             .map(|level| level.as_str().to_owned()),
     );
+
     if !sensitivity.access.is_empty() {
         out.push(format!(
             "access: {}",
@@ -286,6 +297,7 @@ fn privacy(field: &Field) -> String {
         };
         out.push(format!("mask: {}{detail}", mask.name()));
     }
+
     out.join("; ")
 }
 
@@ -306,6 +318,7 @@ fn description_text(field: &Field) -> String {
             .as_ref()
             .map(|default| format!("default {}", code(default))),
     );
+
     if let Some(until) = &field.deprecated {
         out.push(until.map_or_else(
             || "**deprecated**".to_owned(),
@@ -340,9 +353,11 @@ fn changes(contract: &Contract) -> Vec<String> {
             code(&renamed.to)
         ));
     }
+
     if !contract.reserved.is_empty() {
         out.push(format!("reserved names: {}", columns(&contract.reserved)));
     }
+
     for accept in &contract.accepted {
         let on = accept
             .on
@@ -359,5 +374,6 @@ fn changes(contract: &Contract) -> Vec<String> {
             accept.until
         ));
     }
+
     out
 }

@@ -110,6 +110,7 @@ fn service_levels(contract: &Contract) -> Vec<Value> {
         );
         json!({"property": property, "value": serde_json::from_str::<Value>(value).unwrap_or_default(), "unit": unit})
     };
+
     let mut levels = Vec::new();
     if let Some(Freshness { within, column }) = &contract.freshness
         && contract
@@ -120,6 +121,7 @@ fn service_levels(contract: &Contract) -> Vec<Value> {
         latency["element"] = json!(format!("{}.{column}", contract.name));
         levels.push(latency);
     }
+
     levels.extend(
         contract
             .retention
@@ -137,6 +139,7 @@ fn property(contract: &Contract, field: &Field, custom: Option<&ContractParts>) 
         property["primaryKey"] = json!(true);
         property["primaryKeyPosition"] = json!(position + 1);
     }
+
     property["logicalType"] = json!(logical(&field.ty));
     property["physicalType"] = json!(text::data_type(&field.ty));
     if !field.description.is_empty() {
@@ -154,6 +157,7 @@ fn property(contract: &Contract, field: &Field, custom: Option<&ContractParts>) 
     if field.deprecated.is_some() {
         property["deprecated"] = json!(true);
     }
+
     let options = options(field);
     if !options.is_empty() {
         property["logicalTypeOptions"] = Value::Object(options);
@@ -162,6 +166,7 @@ fn property(contract: &Contract, field: &Field, custom: Option<&ContractParts>) 
         property["enum"] = values.iter().map(|value| json!({"value": value})).collect();
     }
     add_nested_type(&mut property, &field.ty);
+
     let relationships: Vec<Value> = contract
         .references
         .iter()
@@ -171,6 +176,7 @@ fn property(contract: &Contract, field: &Field, custom: Option<&ContractParts>) 
     if !relationships.is_empty() {
         property["relationships"] = Value::Array(relationships);
     }
+
     add_custom_properties(&mut property, custom.cloned().unwrap_or_default());
     property
 }
@@ -209,6 +215,7 @@ fn options(field: &Field) -> Map<String, Value> {
             .ok()
             .map(Value::Number)
     };
+
     if let Some(ValueRange {
         min,
         max,
@@ -231,6 +238,7 @@ fn options(field: &Field) -> Map<String, Value> {
         set(low, bound(min));
         set(high, bound(max));
     }
+
     set(
         "format",
         NUMBER_FORMATS
@@ -247,6 +255,7 @@ fn options(field: &Field) -> Map<String, Value> {
                 .map(|zone| json!(zone)),
         );
     }
+
     options
 }
 

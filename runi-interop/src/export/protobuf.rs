@@ -23,6 +23,7 @@ pub(super) fn export(contracts: &[Contract]) -> ExportedText {
     let mut body = String::new();
     let mut names = UniqueNames::default();
     let mut uses_timestamp = false;
+
     for contract in contracts {
         let mut message = MessageBody::default();
         message.add_contract(contract);
@@ -39,6 +40,7 @@ pub(super) fn export(contracts: &[Contract]) -> ExportedText {
         }
         body.push_str("}\n");
     }
+
     if uses_timestamp {
         out.push_str("\nimport \"google/protobuf/timestamp.proto\";\n");
     }
@@ -65,6 +67,7 @@ fn losses(contracts: &[Contract], text: &str) -> Vec<Loss> {
             )];
         }
     };
+
     let mut losses = Vec::new();
     let mut imported = imported.into_iter();
     for contract in contracts {
@@ -78,6 +81,7 @@ fn losses(contracts: &[Contract], text: &str) -> Vec<Loss> {
         report_implied_rules(contract, &mut message, &mut losses);
         losses.extend(compare::losses("Protobuf", contract, &message));
     }
+
     losses
 }
 
@@ -95,6 +99,7 @@ fn report_implied_rules(contract: &Contract, imported: &mut Contract, losses: &m
                 "Protobuf cannot reject values that the enum does not list",
             ));
         }
+
         if let Some(default) = imported
             .default
             .take_if(|_| field.default.is_none() && field.is_required())
@@ -144,6 +149,7 @@ impl MessageBody {
                 names.collect::<Vec<_>>().join(", ")
             ));
         }
+
         let columns: Vec<String> = contract
             .fields
             .iter()

@@ -72,6 +72,7 @@ pub(super) fn read_schema(
                 .map_err(invalid)?
         }
     };
+
     Ok(from_schema(&schema))
 }
 
@@ -112,6 +113,7 @@ pub fn from_schema(schema: &Schema) -> (Contract, Vec<Loss>) {
             ));
         }
     }
+
     for (key, text) in BTreeMap::from_iter(schema.metadata()) {
         match key.strip_prefix("runi:") {
             Some("name") => contract.name.clone_from(text),
@@ -122,6 +124,7 @@ pub fn from_schema(schema: &Schema) -> (Contract, Vec<Loss>) {
             _ => losses.push(Loss::new("", format!("the metadata `{key}` is dropped"))),
         }
     }
+
     (contract, losses)
 }
 
@@ -161,6 +164,7 @@ fn convert_field(field: &ArrowField, losses: &mut Vec<Loss>) -> Field {
             _ => losses.push(Loss::new(at, format!("the metadata `{key}` is dropped"))),
         }
     }
+
     out
 }
 
@@ -176,6 +180,7 @@ pub(crate) fn field_without_metadata(field: &ArrowField, losses: &mut Vec<Loss>)
         ));
         DataType::String
     });
+
     match field.data_type() {
         ArrowType::FixedSizeBinary(size) => losses.push(Loss::new(
             at,
@@ -193,6 +198,7 @@ pub(crate) fn field_without_metadata(field: &ArrowField, losses: &mut Vec<Loss>)
         }
         _ => {}
     }
+
     let mut out = Field::new(field.name(), ty);
     if !field.is_nullable() {
         out.rules.required = Some(None);

@@ -120,6 +120,7 @@ impl Format {
             .or_else(|| name.strip_suffix(".zst"))
             .unwrap_or(&name);
         let (_, extension) = name.rsplit_once('.')?;
+
         Some(match extension {
             "jsonschema" => Self::JsonSchema,
             "json" if name.ends_with(".schema.json") => Self::JsonSchema,
@@ -144,6 +145,7 @@ impl Format {
         if let Some(format) = Self::from_path(path) {
             return Some(format);
         }
+
         let name = path.to_ascii_lowercase();
         // Only rows can be compressed, and the first bytes of a compressed file tell nothing.
         if [".json.gz", ".json.zst"]
@@ -155,6 +157,7 @@ impl Format {
         if !name.ends_with(".json") {
             return None;
         }
+
         let text = String::from_utf8_lossy(head);
         let has = |key: &str| text.contains(&format!("\"{key}\""));
         if has("$schema")
@@ -299,6 +302,7 @@ fn select_contracts(
         .iter()
         .map(|name| contract_name(name))
         .collect();
+
     if let Some((unknown, _)) = options
         .types
         .iter()
@@ -315,11 +319,13 @@ fn select_contracts(
             None,
         ));
     }
+
     if !selected.is_empty() {
         imported
             .contracts
             .retain(|contract| selected.contains(&contract.name));
     }
+
     if let (Some(name), [contract]) = (&options.name, imported.contracts.as_mut_slice()) {
         let old = std::mem::replace(&mut contract.name, name.clone());
         for reference in contract
@@ -339,6 +345,7 @@ fn select_contracts(
             }
         }
     }
+
     Ok(imported)
 }
 

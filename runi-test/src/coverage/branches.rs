@@ -58,6 +58,7 @@ impl<'t> BranchScanner<'t> {
         let found = Tokenizer::new(&GenericDialect, sql)
             .tokenize_with_location()
             .ok()?;
+
         let mut characters = sql.char_indices().peekable();
         let mut here = Location { line: 1, column: 1 };
         let (mut tokens, mut open, mut is_name) = (Vec::<BranchToken>::new(), Vec::new(), false);
@@ -79,6 +80,7 @@ impl<'t> BranchScanner<'t> {
                     }
                 };
             }
+
             let word = match &token.token {
                 SqlToken::Word(word) if word.quote_style.is_none() && !is_name => {
                     word.value.to_ascii_lowercase()
@@ -90,6 +92,7 @@ impl<'t> BranchScanner<'t> {
             };
             // `trip.end` and `${end}` are names.
             is_name = matches!(token.token, SqlToken::Period | SqlToken::LBrace);
+
             let parent = open.last().copied();
             match (
                 word.as_str(),
@@ -107,6 +110,7 @@ impl<'t> BranchScanner<'t> {
                 parent,
             });
         }
+
         Some(Self { sql, tokens })
     }
 
@@ -265,6 +269,7 @@ impl<'t> BranchScanner<'t> {
             .filter(|token| *token > at)
             .find(ends)
             .unwrap_or(self.tokens.len());
+
         let begins_clause = |token: &usize| match self.word(*token) {
             "from" => self.word(token - 1) != "distinct",
             "group" | "order" => self.word(token + 1) == "by",
@@ -276,6 +281,7 @@ impl<'t> BranchScanner<'t> {
             .filter(|token| (select + 1..end).contains(token))
             .filter(begins_clause)
             .collect();
+
         // Where a clause begins, or would begin.
         let clause = |name: &str| {
             let is_later = |token: &usize| {
@@ -287,6 +293,7 @@ impl<'t> BranchScanner<'t> {
             clauses.iter().copied().find(is_later).unwrap_or(end)
         };
         let (from, filter, group) = (clause("from"), clause("where"), clause("group"));
+
         let branch = quote_name(BRANCH);
         // One more column of the query itself. It is evaluated for each group if the query has groups.
         let as_column = |until: usize| {
@@ -308,6 +315,7 @@ impl<'t> BranchScanner<'t> {
                 self.between(from, filter)
             )
         };
+
         let queries = match clauses
             .iter()
             .rfind(|clause| **clause < at)
@@ -326,6 +334,7 @@ impl<'t> BranchScanner<'t> {
                 .collect(),
             Some(_) => Vec::new(),
         };
+
         Some(
             queries
                 .into_iter()
@@ -346,6 +355,7 @@ impl<'t> BranchScanner<'t> {
         let is_kind =
             |token: usize| JOINS.contains(&self.word(token)) && self.word(token + 1) != "(";
         let clause = || tokens.iter().copied().filter(|token| from.contains(token));
+
         let on = clause()
             .rfind(|token| *token < at && matches!(self.word(*token), "on" | "join" | ","))
             .filter(|on| self.word(*on) == "on")?;
@@ -357,6 +367,7 @@ impl<'t> BranchScanner<'t> {
         let end = clause()
             .find(|token| *token > at && (is_kind(*token) || self.word(*token) == ","))
             .unwrap_or(from.end);
+
         let (mut limits, mut in_between) = (vec![on], false);
         for token in clause().filter(|token| (on..end).contains(token)) {
             match self.word(token) {
@@ -366,6 +377,7 @@ impl<'t> BranchScanner<'t> {
             }
         }
         limits.push(end);
+
         let has_or = clause().any(|token| (on..end).contains(&token) && self.word(token) == "or");
         let parts = limits
             .iter()
@@ -374,6 +386,7 @@ impl<'t> BranchScanner<'t> {
         let others: String = parts
             .map(|(start, end)| format!("({}) and ", self.between(start + 1, *end)))
             .collect();
+
         Some(format!(
             "select {taken} as {} {} {} on {others}true",
             quote_name(BRANCH),

@@ -41,11 +41,13 @@ impl CoveragePlan {
             .filter(|(_, used)| used.is_source)
             .map(|(_, used)| used.contract.name.as_str())
             .collect();
+
         for (stage, used) in &uses {
             let name = &used.contract.name;
             let Some(path) = lookup.contract(name).map(|entry| entry.path) else {
                 continue;
             };
+
             let text = suite.workspace.text(&path).unwrap_or_default();
             let model = read_model(&path, FileKind::Contract, &text);
             let item = |keys: &[String], kind, subject: &str, outcome: &str| {
@@ -63,6 +65,7 @@ impl CoveragePlan {
                     outcome,
                 )
             };
+
             for (rule, keys) in rules(used.contract)
                 .into_iter()
                 .filter(|(rule, _)| can_break(rule, *used, &sources))
@@ -75,6 +78,7 @@ impl CoveragePlan {
                 self.counters
                     .push((item(&keys, Kind::Rule, &rule.name(), &rule.title), counter));
             }
+
             for index in 0..used.contract.rules.len() {
                 let Some(range) = model.items.spans().get(&format!("{name}/rule/{index}/sql"))
                 else {
@@ -90,6 +94,7 @@ impl CoveragePlan {
                     },
                 );
             }
+
             for field in &used.contract.fields {
                 let DataType::Enum(values) = &field.ty else {
                     continue;
@@ -209,6 +214,7 @@ fn applications(pipeline: &Pipeline) -> Vec<(String, ContractApplication<'_>)> {
             ));
         }
     }
+
     for sink in &pipeline.sinks {
         if let (Some(binding), Some(node)) =
             (&sink.contract, pipeline.nodes.get(sink.input.index()))
@@ -224,6 +230,7 @@ fn applications(pipeline: &Pipeline) -> Vec<(String, ContractApplication<'_>)> {
             ));
         }
     }
+
     uses
 }
 
@@ -240,6 +247,7 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
         })
     };
     let compiled = ContractRules::compile(&without_sql, &contract_schema(contract), &mut no_sql);
+
     let mut references = 0..;
     let mut found = Vec::new();
     for rule in compiled.iter().flat_map(ContractRules::rules) {
@@ -261,6 +269,7 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
         };
         found.push((rule.clone(), keys));
     }
+
     for (index, rule) in contract.rules.iter().enumerate() {
         let on_fail = rule.on_fail.unwrap_or(contract.on_fail);
         let info = RuleInfo {
@@ -272,6 +281,7 @@ fn rules(contract: &Contract) -> Vec<(RuleInfo, Vec<String>)> {
         };
         found.push((info, vec![format!("rule/{index}")]));
     }
+
     found
 }
 

@@ -44,6 +44,7 @@ impl Coverage {
                 }
             }
         };
+
         page.into_string()
     }
 }
@@ -64,6 +65,7 @@ fn source(text: &str, items: &[Item]) -> Markup {
             CoverageRatio { covered: 0, .. } => Some("none"),
             CoverageRatio { covered, total } => Some(if covered == total { "all" } else { "some" }),
         };
+
         html! {
             tr class=[class] {
                 th scope="row" { (number) }
@@ -84,5 +86,6 @@ fn source(text: &str, items: &[Item]) -> Markup {
             }
         }
     };
+
     html! { table class="source" { @for line in text.lines().zip(1..) { (row(line)) } } }
 }

@@ -107,6 +107,7 @@ impl Item {
             subject.trim().to_owned(),
             outcome.to_owned(),
         );
+
         Self {
             path,
             line: 0,

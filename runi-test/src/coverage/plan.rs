@@ -55,6 +55,7 @@ impl CoverageCounter {
                 .iter()
                 .find(|stage| stage.name == *name)
         };
+
         match self {
             Self::Stage(name) => find(name).map(|stage| stage.rows_in.max(stage.passed)),
             Self::Rule { stage, rule, title } => Some(
@@ -140,6 +141,7 @@ impl CoveragePlan {
         else {
             return plan;
         };
+
         for step in &scenario.steps {
             let Some(node) = pipeline.nodes.iter().find(|node| node.name == step.view()) else {
                 continue;
@@ -168,6 +170,7 @@ impl CoveragePlan {
                 plan.reusable(suite, &path, &step, node);
             }
         }
+
         for sink in pipeline
             .sinks
             .iter()
@@ -177,6 +180,7 @@ impl CoveragePlan {
             plan.counters
                 .push((item, CoverageCounter::Stage(format!("sink:{}", sink.name))));
         }
+
         for node in &pipeline.nodes {
             for (index, check) in pipeline
                 .checks
@@ -201,6 +205,7 @@ impl CoveragePlan {
                 ));
             }
         }
+
         plan.outputs(pipeline, scenario);
         plan.contracts(suite, lookup, pipeline);
         plan
@@ -262,6 +267,7 @@ impl CoveragePlan {
                 .find(|written| u32::from(written.sql.range.start()) == check.origin.offset)?;
             Some((&written.sql, check.input, Vec::new()))
         });
+
         let routes =
             scenario
                 .sinks
@@ -296,6 +302,7 @@ impl CoveragePlan {
                     };
                     Some((sql, input, checks.chain(earlier).map(passes).collect()))
                 });
+
         for (sql, input, when) in checks.chain(routes) {
             let Some(node) = pipeline.nodes.get(input.index()) else {
                 continue;
@@ -340,6 +347,7 @@ impl CoveragePlan {
                 sql,
             );
         };
+
         for case in branches::find(&sql.text) {
             let query = QueryNode {
                 then: conditions(&case.taken, case.branches.len()),
@@ -371,6 +379,7 @@ impl CoveragePlan {
             Item::new(path, step.name.range.start(), Kind::Step, owner, owner, ""),
             counter,
         ));
+
         let on_fail = step
             .on_fail
             .as_ref()
@@ -393,6 +402,7 @@ impl CoveragePlan {
             then,
             actions,
         } = site.body;
+
         for (guards, guard) in when.iter().enumerate() {
             self.condition(
                 site,
@@ -402,6 +412,7 @@ impl CoveragePlan {
                 ["true", "false"],
             );
         }
+
         for (actions, block) in actions.iter().enumerate() {
             let at = StepPosition {
                 guards: when.len(),
@@ -424,6 +435,7 @@ impl CoveragePlan {
                 | StepAction::Broken => {}
             }
         }
+
         then.iter()
             .for_each(|condition| self.promise(site, &condition.sql));
         // A test cannot expect that the run fails.
@@ -476,6 +488,7 @@ impl CoveragePlan {
                 outcome,
             )
         });
+
         self.in_step(
             site,
             at,
@@ -512,6 +525,7 @@ impl CoveragePlan {
                     .map(|item| (item, CoverageCounter::Unused)),
             );
         };
+
         let (when, actions) = (
             rows.when.iter().take(at.guards).cloned().collect(),
             rows.actions.iter().take(at.actions).cloned().collect(),
@@ -571,6 +585,7 @@ impl CoveragePlan {
                 );
                 continue;
             };
+
             let view = |(name, id): &(String, NodeId)| {
                 Some((name.clone(), pipeline.nodes.get(id.index())?.schema.clone()))
             };
@@ -587,6 +602,7 @@ impl CoveragePlan {
                 );
                 continue;
             };
+
             let then = conditions(&quote_name(BRANCH), items.len());
             let query = QueryNode {
                 sql,

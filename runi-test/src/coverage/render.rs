@@ -69,6 +69,7 @@ impl Coverage {
                 "partial"
             );
         }
+
         let label = if self.partial.is_some() {
             "unreached"
         } else {
@@ -83,6 +84,7 @@ impl Coverage {
                 item.event()
             );
         }
+
         for item in &self.unmeasured {
             let _ = writeln!(
                 out,
@@ -102,6 +104,7 @@ impl Coverage {
                 test.reason.replace(['\r', '\n'], " ")
             );
         }
+
         let files = self
             .files()
             .map(|(path, items)| ("file", path, CoverageRatio::of(items)));
@@ -116,6 +119,7 @@ impl Coverage {
                 format!("{}/{}", share.covered, share.total)
             );
         }
+
         out
     }
 
@@ -170,6 +174,7 @@ impl Coverage {
                 let _ = writeln!(lines, "DA:{line},{rows}");
                 (found, hit) = (found + 1, hit + usize::from(*rows > 0));
             }
+
             let CoverageRatio { covered, total } =
                 CoverageRatio::of(items.iter().filter(|item| item.kind != Kind::Step));
             let _ = writeln!(
@@ -177,6 +182,7 @@ impl Coverage {
                 "BRF:{total}\nBRH:{covered}\n{lines}LF:{found}\nLH:{hit}\nend_of_record"
             );
         }
+
         out
     }
 }

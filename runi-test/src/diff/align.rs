@@ -64,6 +64,7 @@ impl RowPairs {
             .enumerate()
             .filter_map(|(row, actual)| Some((row, (*actual)?)))
             .collect();
+
         // For each length, the pair that ends a sequence with the lowest row.
         let mut ends: Vec<usize> = Vec::new();
         let mut previous = Vec::with_capacity(pairs.len());
@@ -75,6 +76,7 @@ impl RowPairs {
                 None => ends.push(at),
             }
         }
+
         let mut stays = vec![false; pairs.len()];
         std::iter::successors(ends.last().copied(), |at| previous[*at])
             .for_each(|at| stays[at] = true);
@@ -133,6 +135,7 @@ impl ComparedTables {
             actual: vec![None; self.expected.len()],
             expected: vec![None; self.actual.len()],
         };
+
         // If the order is the same, it has to decide between rows that are within the tolerance of each other.
         if self.expected.len() == self.actual.len()
             && (0..self.actual.len()).all(|row| self.is_same_row(row, row))
@@ -140,6 +143,7 @@ impl ComparedTables {
             (0..self.actual.len()).for_each(|row| pairs.join(row, row));
             return pairs;
         }
+
         // Rows that repeat would otherwise seem to move when a row is added before them.
         if is_ordered {
             let is_same = |(one, other): &(usize, usize)| self.is_same_row(*one, *other);
@@ -156,6 +160,7 @@ impl ComparedTables {
                 .chain(end)
                 .for_each(|(one, other)| pairs.join(one, other));
         }
+
         let exact: Vec<usize> = (0..self.measures.len())
             .filter(|column| self.measures[*column].is_none())
             .collect();
@@ -164,6 +169,7 @@ impl ComparedTables {
             group.0.retain(|row| self.is_valid[*row]);
             self.pair_equal(group, &mut pairs, &mut comparisons);
         }
+
         for group in self.groups(key, &pairs) {
             self.pair_similar(group, !key.is_empty(), &mut pairs);
         }
@@ -185,6 +191,7 @@ impl ComparedTables {
                 .0
                 .push(at);
         }
+
         for (at, row) in self
             .actual
             .iter()
@@ -197,6 +204,7 @@ impl ComparedTables {
                 .1
                 .push(at);
         }
+
         groups
             .into_values()
             .filter(|(expected, actual)| !expected.is_empty() && !actual.is_empty())
@@ -222,6 +230,7 @@ impl ComparedTables {
                 .flatten()
                 .map(move |measures| measures.actual[row])
         };
+
         expected.sort_by(|a, b| {
             old(*a)
                 .partial_cmp(old(*b))
@@ -232,6 +241,7 @@ impl ComparedTables {
                 .partial_cmp(new(*b))
                 .unwrap_or(std::cmp::Ordering::Equal)
         });
+
         let (mut left, mut right) = (0, 0);
         while let (Some(&one), Some(&other)) = (expected.get(left), actual.get(right)) {
             if self.is_same_row(one, other) {
@@ -243,6 +253,7 @@ impl ComparedTables {
                 right += 1;
             }
         }
+
         // With several such columns, sorting does not find all pairs.
         if actual.iter().any(|row| pairs.expected[*row].is_none()) {
             expected.retain(|row| pairs.actual[*row].is_none());
@@ -267,6 +278,7 @@ impl ComparedTables {
                 return;
             };
             *comparisons = left;
+
             for &other in actual {
                 if !self.is_same_row(row, other) || reached_from.contains_key(&other) {
                     continue;
@@ -276,6 +288,7 @@ impl ComparedTables {
                     waiting.push_back(partner);
                     continue;
                 }
+
                 let mut free = Some(other);
                 while let Some((other, row)) =
                     free.and_then(|other| Some((other, *reached_from.get(&other)?)))
@@ -311,6 +324,7 @@ impl ComparedTables {
                     ));
                 }
             }
+
             if scored.is_empty() {
                 return;
             }
@@ -320,6 +334,7 @@ impl ComparedTables {
                     pairs.join(one, other);
                 }
             }
+
             expected.retain(|row| pairs.actual[*row].is_none());
             actual.retain(|row| pairs.expected[*row].is_none());
         }
@@ -332,6 +347,7 @@ impl ComparedTables {
                 .flat_map(|left| (0..actual.len()).map(move |right| (left, right)))
                 .collect();
         }
+
         let mut index: HashMap<(usize, &Option<String>), Vec<usize>> = HashMap::new();
         for (right, row) in actual.iter().enumerate() {
             self.actual[*row]
@@ -339,6 +355,7 @@ impl ComparedTables {
                 .enumerate()
                 .for_each(|cell| index.entry(cell).or_default().push(right));
         }
+
         let mut found = Vec::new();
         for (left, row) in expected.iter().enumerate() {
             let mut lists: Vec<&Vec<usize>> = self.expected[*row]
@@ -360,6 +377,7 @@ impl ComparedTables {
                 );
             }
         }
+
         found
     }
 }

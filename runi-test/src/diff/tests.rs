@@ -110,6 +110,7 @@ fn texts_are_compared_as_values_of_the_type() {
         DataType::Decimal128(30, 20),
         true,
     )));
+
     for (ty, value, right, wrong) in [
         (
             DataType::Decimal128(10, 2),

@@ -53,6 +53,7 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
                 unknown: unknown.clone(),
             });
         }
+
         let omitted: Vec<&Field> = contract
             .fields
             .iter()
@@ -69,6 +70,7 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
             }
         }
     }
+
     // The column to which a reference refers may be a reference itself, which has to be filled first.
     while !references.is_empty() {
         let before = references.len();
@@ -90,6 +92,7 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
                 values => add_reference(sources, at, field, &values.flatten().unwrap_or_default())?,
             }
         }
+
         if waiting.len() == before {
             // A cycle of references: fill these columns like ordinary ones.
             for (at, field, _) in std::mem::take(&mut waiting) {
@@ -98,6 +101,7 @@ pub fn fill(sources: &mut [ExampleSource<'_>]) -> Result<(), TestError> {
         }
         references = waiting;
     }
+
     Ok(())
 }
 
@@ -118,6 +122,7 @@ fn add_reference(
     if known.is_empty() {
         return add_column(contract, field, &[field], table);
     }
+
     let rows = table.rows.len();
     if is_unique(contract, field) && known.len() < rows {
         return Err(too_few(contract, field, known.len(), rows));
@@ -151,6 +156,7 @@ fn add_column(
         push_column(table, field, std::iter::repeat_n(None, rows));
         return Ok(());
     }
+
     let unique = is_unique(contract, field);
     let key = contract
         .keys
@@ -161,6 +167,7 @@ fn add_column(
     if values.is_empty() || unique && values.len() < rows {
         return Err(too_few(contract, field, values.len(), rows));
     }
+
     // The columns of a key are combined like the digits of a number: the first one changes with each row.
     let before = key.iter().flat_map(|key| {
         key.columns
@@ -174,6 +181,7 @@ fn add_column(
     {
         stride *= self::values(other, rows)?.len().max(1);
     }
+
     let cell = |row: usize| values.get(row / stride % values.len().max(1)).cloned();
     push_column(table, field, (0..rows).map(cell));
     Ok(())
@@ -218,6 +226,7 @@ fn values(field: &Field, wanted: usize) -> Result<Vec<String>, TestError> {
         ..Contract::new("Alone")
     };
     let (schema, rules) = compile_rules(&alone, RunClock(chrono::Utc::now()))?;
+
     let mut candidates = candidates(field, wanted)?;
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
     let mut remaining = MAX_CANDIDATES.saturating_mul(wanted.saturating_add(10));
@@ -230,6 +239,7 @@ fn values(field: &Field, wanted: usize) -> Result<Vec<String>, TestError> {
         }
         remaining = remaining.saturating_sub(batch.len());
         size = BATCH;
+
         let valid = are_valid(&batch, &schema, &rules)?;
         found.extend(
             batch
@@ -239,6 +249,7 @@ fn values(field: &Field, wanted: usize) -> Result<Vec<String>, TestError> {
                 .map(|(text, _)| text),
         );
     }
+
     found.truncate(wanted);
     Ok(found)
 }

@@ -44,6 +44,7 @@ fn spread(scale: &IntegerScale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> 
     if least > most {
         return Vec::new();
     }
+
     let last = wanted.saturating_sub(1) as i128;
     let first_step = least
         .div_euclid(scale.step)
@@ -56,6 +57,7 @@ fn spread(scale: &IntegerScale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> 
         scale.start
     };
     let start = start.clamp(least, most);
+
     let fits = |step: i128| {
         step.checked_mul(last)
             .and_then(|distance| start.checked_add(distance))
@@ -68,6 +70,7 @@ fn spread(scale: &IntegerScale, lo: i128, hi: i128, wanted: usize) -> Vec<i128> 
     } else {
         (most.saturating_sub(last).max(least), 1)
     };
+
     (0..=last)
         .map(|number| start.saturating_add(number * step))
         .take_while(|value| *value <= most)

@@ -48,6 +48,7 @@ fn ordered_values_stay_in_their_range() {
         zone: Some("Europe/Paris".to_owned()),
     };
     let decimal = |precision, scale| DataType::Decimal { precision, scale };
+
     let cases: Vec<(DataType, Option<ValueRange>, &[&str])> = vec![
         (DataType::Int64, None, &["1", "2", "3"]),
         (
@@ -128,6 +129,7 @@ fn ordered_values_stay_in_their_range() {
             &["2026-07-01T10:00:00Z", "2026-07-01T10:00:01Z"],
         ),
     ];
+
     for (ty, range, expected) in cases {
         let mut field = field("x", ty);
         field.rules.range = range;
@@ -170,6 +172,7 @@ fn values_satisfy_format_pattern_and_length_together() {
         field.rules.length = length;
         field
     };
+
     let cases = [
         text(Some("iban"), Some("DE[0-9]{20}"), None),
         text(
@@ -186,6 +189,7 @@ fn values_satisfy_format_pattern_and_length_together() {
         text(None, None, range(Some("3"), Some("3"), false)),
         text(None, None, range(None, Some("1"), false)),
     ];
+
     for field in cases {
         let found = values(&field, 12).unwrap();
         assert_eq!(found.len(), 12, "{:?}: {found:?}", field.rules);
@@ -250,6 +254,7 @@ fn references_use_existing_values() {
         source(&trade, &["id"], &[&["1"], &["2"]]),
         source(&instrument, &["symbol"], &[&["SAP"]]),
     ];
+
     fill(&mut sources).unwrap();
     assert!(
         sources[0]

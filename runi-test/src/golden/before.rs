@@ -70,6 +70,7 @@ impl InitialRows {
                 other => reject(None, other.to_string()),
             })?;
         let line = |row: usize| lines.get(row).copied();
+
         let diff = compare(&table, &arrow_schema, &[])?;
         if let Some(name) = diff.missing_columns.first() {
             return Err(reject(
@@ -80,6 +81,7 @@ impl InitialRows {
         if let Some(cell) = diff.unreadable.first() {
             return Err(reject(line(cell.row - 1), cell.to_string()));
         }
+
         let rows = table.select(sink.columns.iter().map(|column| &column.name));
         for (at, row) in rows.rows.iter().enumerate() {
             if let Some((column, _)) = sink
@@ -94,6 +96,7 @@ impl InitialRows {
                 ));
             }
         }
+
         // A table that only appends can have a key twice, and so can one that replaces rows by other columns.
         let (by, key) = (sink.mode.key(), super::key_of(sink));
         if !by.is_empty()
@@ -105,6 +108,7 @@ impl InitialRows {
                 format!("an earlier row also has the key {cells}"),
             ));
         }
+
         Ok(Self::new(sink, rows))
     }
 
@@ -118,6 +122,7 @@ impl InitialRows {
         let file = location(directory, "before.csv", TestTable::input_format());
         std::fs::write(&file.path, self.rows.to_input())
             .map_err(EngineError::io("write", Path::new(&file.path)))?;
+
         for node in pipeline
             .nodes
             .iter_mut()
@@ -127,6 +132,7 @@ impl InitialRows {
                 source.location = file.clone();
             }
         }
+
         if let Some(sink) = pipeline
             .sinks
             .iter_mut()
@@ -164,6 +170,7 @@ impl InitialRows {
             on_fail: OnFail::Fail,
             ..Contract::new("Before")
         };
+
         let origin = self.sink.origin.clone();
         let source = pipelines::source("before", from, contract, origin.clone());
         let mut sink = SinkNode {
@@ -178,6 +185,7 @@ impl InitialRows {
             sinks: vec![sink],
             ..Pipeline::new("before", origin, "")
         };
+
         let options = RunOptions {
             workers: Some(1),
             recorded: false,

@@ -37,6 +37,7 @@ pub(super) fn output(
             });
         }
     };
+
     let all = all?;
     let names: Vec<String> = all
         .schema()
@@ -45,6 +46,7 @@ pub(super) fn output(
         .map(|field| field.name().clone())
         .collect();
     let mode = &golden.mode;
+
     // The compiler does not know the columns of the quarantine and of the metrics.
     if let Some(name) = mode
         .key
@@ -59,6 +61,7 @@ pub(super) fn output(
             columns: quoted_list(&names),
         });
     }
+
     // The id of the run in the quarantine is always different.
     let is_compared = |name: &String| {
         mode.compares(name) && !(name == "run_id" && captured.quarantines.contains(&golden.sink))
@@ -69,6 +72,7 @@ pub(super) fn output(
     if columns.is_empty() {
         return Err(TestError::NoComparedColumns);
     }
+
     let key = if mode.key.is_empty() {
         key
     } else {
@@ -85,6 +89,7 @@ pub(super) fn output(
         .into_iter()
         .filter(|name| !is_compared(name))
         .collect();
+
     Ok(GoldenOutput {
         rows: rows?,
         key,
@@ -120,6 +125,7 @@ fn metrics(stages: &[StageRecord]) -> Result<RecordBatch, ArrowError> {
             .chain(others);
         rows.extend(counts.map(|(metric, rows)| (stage.name.as_str(), metric, rows)));
     }
+
     RecordBatch::try_from_iter([
         (
             "stage",

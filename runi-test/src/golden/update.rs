@@ -41,6 +41,7 @@ impl<'a> Updates<'a> {
     pub fn new(suite: Suite<'a>, results: &[TestResult]) -> Self {
         let real = |path: PathBuf| path.canonicalize().unwrap_or(path);
         let root = real(suite.root.to_owned());
+
         let mut goldens = Vec::new();
         for test in suite.tests(&Selection::default()) {
             let Definition::Golden(_, node) = test.definition else {
@@ -64,6 +65,7 @@ impl<'a> Updates<'a> {
                 result,
             });
         }
+
         Self {
             suite,
             goldens,
@@ -89,6 +91,7 @@ impl<'a> Updates<'a> {
             let (later, now): (Vec<_>, Vec<_>) = open
                 .into_iter()
                 .partition(|(golden, _)| waiting.contains(&golden.output));
+
             if now.is_empty() {
                 for (golden, at) in later {
                     let why = "depends on goldens that read each other's files in a circle; give the first one an input of its own";
@@ -98,6 +101,7 @@ impl<'a> Updates<'a> {
                 }
                 return Vec::new();
             }
+
             let mut ready = Vec::new();
             for (golden, at) in now {
                 match output(&results[at]).and_then(|rows| {

@@ -37,10 +37,12 @@ impl SiteFinder<'_> {
                     .map(|(_, id)| *id),
             ),
         };
+
         let input = input
             .and_then(|id| facts.get(id.index()))
             .map(|facts| facts.schema.clone())
             .unwrap_or_default();
+
         for param in definition
             .params
             .iter()
@@ -54,6 +56,7 @@ impl SiteFinder<'_> {
             else {
                 continue;
             };
+
             let bytes: Range<usize> = if let Some(argument) = step.args.named(name) {
                 self.enter(
                     &pipeline.origin.path,
@@ -66,6 +69,7 @@ impl SiteFinder<'_> {
             } else {
                 continue;
             };
+
             let is_word = text
                 .chars()
                 .all(|c| c.is_alphanumeric() || "_-.".contains(c));
@@ -77,6 +81,7 @@ impl SiteFinder<'_> {
             let shown = quote
                 .or((!is_word).then_some('"'))
                 .map_or_else(|| text.clone(), |quote| format!("{quote}{text}{quote}"));
+
             let kind = with_argument(&node.kind, definition, name, &other);
             let is_idle = self
                 .has_same_rows(&node.kind, &kind, facts)
@@ -128,12 +133,14 @@ fn meaning(typer: SqlTyper<'_>, rows: &RowsNode, input: &RowFacts) -> Option<Vec
             Some(facts.form(typer, sql)?.form)
         }
     };
+
     let (within, mut forms) = (input.within(typer, rows)?, Vec::new());
     forms.extend(
         rows.when
             .iter()
             .map(|guard| form(input, &guard.sql, input.always(typer, &guard.sql))),
     );
+
     for (action, facts) in rows.actions.iter().zip(&within) {
         match action {
             RowAction::Assign(all) => forms.extend(
@@ -149,6 +156,7 @@ fn meaning(typer: SqlTyper<'_>, rows: &RowsNode, input: &RowFacts) -> Option<Vec
             RowAction::Rename(_) | RowAction::DropColumns(_) | RowAction::KeepColumns(_) => {}
         }
     }
+
     let output = within.last()?;
     forms.extend(rows.then.iter().map(|promise| {
         form(
@@ -207,6 +215,7 @@ fn with_argument(kind: &NodeKind, definition: &StepDef, name: &str, value: &Bind
             .filter(|(own, _)| own == name)
             .for_each(|(_, old)| old.clone_from(value))
     };
+
     match &mut kind {
         NodeKind::Source(_) => {}
         NodeKind::Query(query) => bind(&mut query.bindings),
@@ -230,5 +239,6 @@ fn with_argument(kind: &NodeKind, definition: &StepDef, name: &str, value: &Bind
             }
         }
     }
+
     kind
 }

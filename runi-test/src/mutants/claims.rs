@@ -80,6 +80,7 @@ pub(super) fn branches(tokens: &TokenizedSql<'_>, case: usize) -> Vec<(TokenRang
     let Some(inside) = tokens.inside(case).filter(|_| tokens.key(case) == "case") else {
         return Vec::new();
     };
+
     let operand =
         tokens.text(&(inside.start..tokens.end(inside.start, |at| tokens.key(at) == "when")));
     let branch = |part: TokenRange| {
@@ -94,6 +95,7 @@ pub(super) fn branches(tokens: &TokenizedSql<'_>, case: usize) -> Vec<(TokenRang
             },
         )
     };
+
     tokens
         .split(&inside, &["when", "else"])
         .into_iter()

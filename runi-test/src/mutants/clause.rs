@@ -51,6 +51,7 @@ impl ClauseRole {
             Self::Promise(facts) => facts.never_false(typer, sql),
             Self::Value(_) | Self::Query(_) => false,
         };
+
         // Without its last aggregate, a query would have more rows. Any call could be one.
         let removes_call = |at: usize| {
             let is_call = at != patch.at && tokens.name(at).is_some() && tokens.key(at + 1) == "(";
@@ -62,6 +63,7 @@ impl ClauseRole {
             select.is_only_read(patch.at, |_| false)
                 && (select.is_grouped() || !(0..tokens.len()).any(removes_call))
         };
+
         patch
             .harmless_if
             .as_ref()
@@ -84,6 +86,7 @@ impl ClauseRole {
                 .iter()
                 .any(|claim| self.proves(typer, tokens, scopes, at, claim));
         }
+
         let holds_in = |rows: AggregatedView<'_>, in_filter: bool| {
             let rows = rows_reaching(typer, tokens, at, claim, rows, in_filter);
             holds(typer, claim, &rows, in_filter)
@@ -100,6 +103,7 @@ impl ClauseRole {
             }
             Self::Query(_) => {}
         }
+
         let Some(select) =
             SelectAnalysis::around(tokens, scopes, at).filter(|select| !select.sees_output(at))
         else {
@@ -109,6 +113,7 @@ impl ClauseRole {
         let is_first = |start: usize, end: usize| {
             tokens.is_one(end) && tokens.around(end, &["and", "or"]).start == start
         };
+
         match claim {
             EquivalenceClaim::Key(expressions) => select.has_key(expressions),
             EquivalenceClaim::NoTies(expressions) => select.has_no_ties(expressions),
@@ -176,6 +181,7 @@ fn rows_reaching<'r>(
             .filter(|(branch, _)| branch.end < at)
             .fold(rows, |rows, (_, condition)| rows.without(typer, condition));
     }
+
     if matches!(
         claim,
         EquivalenceClaim::Agree(..) | EquivalenceClaim::Differ(..)
@@ -186,6 +192,7 @@ fn rows_reaching<'r>(
             .into_iter()
             .fold(rows, |rows, condition| rows.assuming(typer, condition));
     }
+
     rows
 }
 
@@ -222,6 +229,7 @@ fn holds(
 ) -> bool {
     let (facts, local) = (&rows.facts, |sql: &str| rows.local(sql));
     let ty = |sql: &str| facts.typed(typer, &local(sql)).map(|typed| typed.ty);
+
     match claim {
         EquivalenceClaim::Agree(one, other) => {
             let never = |negation: &str| {

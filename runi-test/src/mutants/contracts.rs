@@ -86,6 +86,7 @@ impl SiteFinder<'_> {
         let Some(text) = self.workspace.text(&entry.path) else {
             return;
         };
+
         self.enter(&entry.path, &contract.name);
         let (tree, bindings) = (parse(&text, FileKind::Contract), Bindings::new());
         let typer = SqlTyper {
@@ -100,10 +101,12 @@ impl SiteFinder<'_> {
             text: &text,
             spans: lower::contracts(&entry.path, &tree).0.spans,
         };
+
         for field in &contract.fields {
             self.field(&used, field);
             self.enumeration(&used, field);
         }
+
         for (at, key) in contract
             .keys
             .iter()
@@ -125,6 +128,7 @@ impl SiteFinder<'_> {
                 is_idle,
             );
         }
+
         for (at, reference) in contract
             .references
             .iter()
@@ -139,6 +143,7 @@ impl SiteFinder<'_> {
                 input.references.contains(reference),
             );
         }
+
         for (at, rule) in contract
             .rules
             .iter()
@@ -193,6 +198,7 @@ impl SiteFinder<'_> {
     fn field(&mut self, used: &ContractSite<'_>, field: &Field) {
         let (rules, typer) = (&field.rules, used.typer);
         let known = |contract: &Contract| used.input.clone().keeping(typer, contract);
+
         if rules
             .required
             .is_some_and(|on_fail| used.is_enforced(on_fail))
@@ -203,6 +209,7 @@ impl SiteFinder<'_> {
                 || known(&without).is_required(&field.name);
             self.drop_rule(used, used.field_tag(field, "required"), without, is_idle);
         }
+
         if let Some(key) = rules
             .unique
             .as_ref()
@@ -212,6 +219,7 @@ impl SiteFinder<'_> {
             let is_idle = known(&without).has_key(&key.columns);
             self.drop_rule(used, used.field_tag(field, "unique"), without, is_idle);
         }
+
         self.field_limits(used, field);
         if rules
             .matches
@@ -226,6 +234,7 @@ impl SiteFinder<'_> {
                 is_idle,
             );
         }
+
         if rules
             .format
             .as_ref()
@@ -239,6 +248,7 @@ impl SiteFinder<'_> {
                 is_idle,
             );
         }
+
         if let (ContractHolder::Sink(sink), Some(tag)) =
             (used.holder, used.field_tag(field, "mask"))
         {
@@ -283,6 +293,7 @@ impl SiteFinder<'_> {
                 is_idle,
             );
         }
+
         if let Some(range) = rules
             .length
             .as_ref()
@@ -322,6 +333,7 @@ impl SiteFinder<'_> {
         let bytes: std::ops::Range<usize> = range
             .filter(|_| used.is_enforced(field.rules.enumeration))?
             .into();
+
         let mut add = |operator, ty: DataType, holds: &str| {
             let changed = used.changed(|contract| {
                 contract
@@ -339,6 +351,7 @@ impl SiteFinder<'_> {
                 used.input.never_false(used.typer, holds),
             );
         };
+
         add("drop-rule", DataType::String, &one_of(&field.name, values));
         for value in values.iter().filter(|_| values.len() > 1) {
             let others = values
@@ -366,6 +379,7 @@ impl SiteFinder<'_> {
         let Some(bytes) = tag.map(std::ops::Range::<usize>::from) else {
             return;
         };
+
         let written = used.text.get(bytes.clone()).unwrap_or_default();
         let replacement = match written.split_once("exclusive") {
             Some((before, after)) if after.contains("true") => {
@@ -376,6 +390,7 @@ impl SiteFinder<'_> {
             }
             None => format!("{}, exclusive=true)", written.trim_end_matches(')')),
         };
+
         self.whole(
             "boundary",
             bytes,

@@ -76,6 +76,7 @@ impl PipelineEdit {
                 column.mask = None;
             }
         }
+
         Some(())
     }
 }
@@ -107,6 +108,7 @@ fn sql_at(pipeline: &mut Pipeline, slot: SqlSlot) -> Option<&mut String> {
         | SqlSlot::Promise(node, _)
         | SqlSlot::Query(node) => node,
     };
+
     Some(match (&mut pipeline.nodes.get_mut(node)?.kind, slot) {
         (NodeKind::Rows(rows), SqlSlot::Guard(_, at)) => &mut rows.when.get_mut(at)?.sql,
         (NodeKind::Rows(rows), SqlSlot::Promise(_, at)) => &mut rows.then.get_mut(at)?.sql,
@@ -210,6 +212,7 @@ pub(super) fn mutate(
 ) -> Option<Pipeline> {
     let mut mutant = original.clone();
     edits.iter().try_for_each(|edit| edit.apply(&mut mutant))?;
+
     let plain = |pipeline: &Pipeline, at: usize| {
         Some(RowFacts::new(pipeline.nodes.get(at)?.schema.clone()))
     };
@@ -220,6 +223,7 @@ pub(super) fn mutate(
             .map(|column| (column.name.clone(), column.ty.clone()))
             .collect::<Vec<_>>()
     };
+
     let mut has_new_types = false;
     for (at, old) in original.nodes.iter().enumerate() {
         let new = mutant.nodes.get(at)?;
@@ -239,6 +243,7 @@ pub(super) fn mutate(
             mutant.nodes.get_mut(at)?.schema = schema;
         }
     }
+
     let typer = SqlTyper {
         engine,
         bindings: &original.variables,
@@ -248,6 +253,7 @@ pub(super) fn mutate(
             .is_condition(typer, &check.condition.sql)
             .then_some(())?;
     }
+
     for sink in mutant
         .sinks
         .iter_mut()
@@ -261,6 +267,7 @@ pub(super) fn mutate(
             &original.nodes.get(input)?.schema,
         )?;
     }
+
     Some(mutant)
 }
 
@@ -283,6 +290,7 @@ fn check_contract(
                 }
                 (old, _) => old.is_none(),
             });
+
     let (rows, typer) = (
         RowFacts::new(contract.schema()),
         SqlTyper {

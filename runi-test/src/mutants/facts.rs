@@ -99,6 +99,7 @@ impl RowFacts {
         {
             return true;
         }
+
         let (Some(typed), Some(wanted)) = (self.typed(typer, sql), self.form(typer, sql)) else {
             return false;
         };
@@ -112,6 +113,7 @@ impl RowFacts {
             unordered: String::new(),
             conjuncts,
         };
+
         let is_known = |sql: &str| {
             self.form(typer, sql)
                 .is_some_and(|form| known.implies(&form))
@@ -136,6 +138,7 @@ impl RowFacts {
                 .filter_map(|sql| self.form(typer, sql))
                 .flat_map(|form| form.conjuncts),
         );
+
         let sides = tokens.split(&(0..tokens.len()), &["="]);
         known.implies(&wanted)
             || matches!(sides.as_slice(), [one, other] if tokens.column(one).is_some() && tokens.text(one) == tokens.text(other))
@@ -186,6 +189,7 @@ impl RowFacts {
             if typed.reads.is_empty() {
                 continue;
             }
+
             let columns: Vec<Column> = typed
                 .reads
                 .iter()
@@ -202,6 +206,7 @@ impl RowFacts {
                 called,
                 conjuncts: form.conjuncts,
             });
+
             self =
                 self.with_values_in(|name| typed.rejects_null.iter().any(|column| column == name));
             if is_true {
@@ -223,6 +228,7 @@ impl RowFacts {
                 self.keys.extend(keys);
             }
         }
+
         self
     }
 
@@ -235,6 +241,7 @@ impl RowFacts {
                 .map(|(_, new)| new.clone())
         };
         let all = |names: &Vec<String>| names.iter().map(new).collect::<Option<Vec<_>>>();
+
         let known = |known: &KnownCondition| {
             let called: BTreeMap<_, _> = known
                 .called
@@ -255,6 +262,7 @@ impl RowFacts {
                 conjuncts,
             })
         };
+
         Self {
             holds: self.holds.iter().filter_map(known).collect(),
             texts: self
@@ -301,6 +309,7 @@ impl RowFacts {
         let is_enforced =
             |on_fail: Option<OnFail>| on_fail.unwrap_or(contract.on_fail) != OnFail::Warn;
         self = self.with_values_in(|name| is_never_null(contract, name));
+
         for field in &contract.fields {
             let mut field = field.clone();
             let rules = &mut field.rules;
@@ -318,6 +327,7 @@ impl RowFacts {
             }
             self.fields.push(field);
         }
+
         for rule in contract
             .rules
             .iter()
@@ -325,6 +335,7 @@ impl RowFacts {
         {
             self = self.promising(typer, &rule.sql);
         }
+
         self.references.extend(
             contract
                 .references
@@ -342,6 +353,7 @@ impl RowFacts {
                 self.keys.push(key.columns.clone());
             }
         }
+
         self
     }
 
@@ -385,6 +397,7 @@ impl RowFacts {
         let mut next = self.clone().only(|name| !changes(action, name));
         let columns = &mut next.schema.columns;
         let all_exist = |names: &[String]| names.iter().all(|name| self.schema.get(name).is_some());
+
         match action {
             RowAction::Assign(assignments) => {
                 for (name, sql) in assignments {
@@ -448,6 +461,7 @@ impl RowFacts {
             }
             _ => return None,
         }
+
         Some(next)
     }
 
@@ -479,11 +493,13 @@ impl RowFacts {
         {
             return None;
         }
+
         if rows.when.is_empty() && rows.on_fail != OnFail::Warn {
             return Some(rows.then.iter().fold(chosen, |facts, promise| {
                 facts.promising(typer, &promise.sql)
             }));
         }
+
         // Some rows pass as they are.
         for column in &mut chosen.schema.columns {
             column.nullable |= self.schema.get(&column.name).is_none_or(|old| old.nullable);

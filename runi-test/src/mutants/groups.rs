@@ -37,6 +37,7 @@ pub(super) fn link(tokens: &TokenizedSql<'_>, patches: &mut Vec<SqlPatch>) {
         let groups = at + 2..tokens.end(at, is_later);
         let start = tokens.start(at, |at| tokens.key(at) == "select");
         let items = start..tokens.end(start, |at| tokens.key(at) == "from" && tokens.is_clause(at));
+
         for group in tokens
             .split(&groups, &[","])
             .iter()
@@ -56,6 +57,7 @@ pub(super) fn link(tokens: &TokenizedSql<'_>, patches: &mut Vec<SqlPatch>) {
             patches.retain(|patch| {
                 patch.operator == "column" || !copies.iter().any(|copy| is_in(patch, copy))
             });
+
             let (text, offset) = (tokens.text(group), tokens.bytes(group).start);
             for patch in patches.iter_mut().filter(|patch| is_in(patch, group)) {
                 let [head, tail] = [

@@ -29,6 +29,7 @@ impl<'s> SelectAnalysis<'s, '_> {
             .tokens
             .column(span)
             .filter(|_| !self.has_right_join())?;
+
         for (at, table) in self
             .tables()
             .iter()
@@ -48,6 +49,7 @@ impl<'s> SelectAnalysis<'s, '_> {
                 return Some((at, column));
             }
         }
+
         None
     }
 
@@ -73,6 +75,7 @@ impl<'s> SelectAnalysis<'s, '_> {
                     (_, [one, other]) => self.origin(one).zip(self.origin(other)),
                     _ => None,
                 };
+
             let parts = match tokens.key(word) {
                 "on" => tokens.conjuncts(&tokens.after(word)),
                 "using" => tokens
@@ -81,6 +84,7 @@ impl<'s> SelectAnalysis<'s, '_> {
                     .unwrap_or_default(),
                 _ => Vec::new(),
             };
+
             // A cast can make different values equal.
             for (one, other) in parts
                 .iter()
@@ -93,6 +97,7 @@ impl<'s> SelectAnalysis<'s, '_> {
                 pairs.extend([(one, other), (other, one)].into_iter().filter(counts));
             }
         }
+
         pairs
     }
 
@@ -123,6 +128,7 @@ impl<'s> SelectAnalysis<'s, '_> {
                         .map(|column| (at, column)),
                 );
             }
+
             found.extend(
                 pairs
                     .iter()
@@ -200,6 +206,7 @@ impl<'s> SelectAnalysis<'s, '_> {
     ) -> bool {
         let groups = self.grouped();
         let has_one_row = self.is_grouped() && self.has_key(&groups);
+
         // `sum` and `avg` turn other types into wider ones.
         match self.tokens.key(call) {
             "sum" => {

@@ -255,12 +255,14 @@ impl<'a> Mutants<'a> {
             mutants,
             untested,
         } = self;
+
         let (engine, contracts) = (suite.engine, suite.workspace.contracts());
         let verdicts = parallel::map(mutants.iter(), |(_, effects)| {
             let verdict = judge(engine, &contracts, &subjects, &tests, effects);
             progress();
             verdict
         });
+
         let mut report = Report {
             untested,
             ..Report::default()
@@ -287,6 +289,7 @@ impl<'a> Mutants<'a> {
                 }
             }
         }
+
         let [caught, survived, equivalent, invalid] = [
             &report.caught,
             &report.survivors,
@@ -319,6 +322,7 @@ fn subjects(
         sites.retain(|site| !is_in_package(suite, &site.path));
         sites
     };
+
     let mut subjects = Vec::new();
     let mut of_scenarios: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, test) in tests.iter().enumerate() {
@@ -343,6 +347,7 @@ fn subjects(
             }
         }
     }
+
     for pipeline in suite.pipelines {
         let Some(feature) = lookup.feature(&pipeline.origin.path) else {
             continue;
@@ -363,6 +368,7 @@ fn subjects(
             is_selected: selection.has_scenario(&pipeline.scenario),
         });
     }
+
     subjects
 }
 
@@ -391,6 +397,7 @@ fn untested_steps(
     let tested: BTreeSet<(&str, usize)> = tested
         .map(|site| (site.path.as_str(), site.bytes.start))
         .collect();
+
     for path in suite
         .workspace
         .paths()
@@ -418,6 +425,7 @@ fn untested_steps(
             }
         }
     }
+
     untested
 }
 
@@ -442,6 +450,7 @@ fn prepare(
         let (case, start) = (case.as_ref()?, Instant::now());
         matches!(case.run(&case.pipeline), Outcome::Passed).then(|| start.elapsed().as_nanos())
     });
+
     let (mut prepared, mut failed) = (BTreeMap::new(), Vec::new());
     for (((at, test), case), nanos) in tests.into_iter().zip(cases).zip(times) {
         if let Some((case, nanos)) = case.zip(nanos) {
@@ -457,6 +466,7 @@ fn prepare(
             failed.push(suite.run_test(test));
         }
     }
+
     if failed.is_empty() {
         Ok(prepared)
     } else {
@@ -475,6 +485,7 @@ fn judge(
     if effects.values().all(|effect| !effect.matters) {
         return Ok(MutantVerdict::Equivalent);
     }
+
     let mut runs = Vec::new();
     for (subject, effect) in effects
         .iter()
@@ -492,6 +503,7 @@ fn judge(
         );
     }
     runs.sort_by_key(|(_, test, _)| test.nanos);
+
     let mut is_invalid = false;
     for (_, test, pipeline) in &runs {
         match test.case.run_mutant(pipeline, contracts) {
@@ -506,6 +518,7 @@ fn judge(
             _ => return Ok(MutantVerdict::Caught),
         }
     }
+
     Ok(match (is_invalid, runs.is_empty()) {
         (true, _) => MutantVerdict::Invalid,
         (_, true) => MutantVerdict::Untested,

@@ -172,6 +172,7 @@ impl TokenCursor<'_, '_> {
         if span.start == at || matches!(tokens.before(at), "rows" | "range" | "groups") {
             return;
         }
+
         let [value, low, high] =
             [span.start..at, at + 1..and, and + 1..span.end].map(|part| tokens.text(&part));
         for (above, below, limit, old, new) in
@@ -224,6 +225,7 @@ impl TokenCursor<'_, '_> {
                 );
             }
         }
+
         if !LOGICAL.contains(&key) {
             return;
         }
@@ -232,6 +234,7 @@ impl TokenCursor<'_, '_> {
         let all_hold =
             (key == "and").then(|| EquivalenceClaim::Always(tokens.text(&chain).to_owned()));
         self.swap("logical", if key == "and" { "or" } else { "and" }, all_hold);
+
         // The first `and` of a chain handles all of its parts.
         if parts.first().is_none_or(|first| first.end != at) {
             return;
@@ -285,6 +288,7 @@ impl TokenCursor<'_, '_> {
     fn literal(&mut self) {
         let (tokens, at) = (self.tokens, self.at);
         let text = tokens.token(at);
+
         match (tokens.kind(at), tokens.key(at)) {
             (_, "true") => self.swap("literal", "false", None),
             (_, "false") => self.swap("literal", "true", None),
@@ -337,6 +341,7 @@ impl TokenCursor<'_, '_> {
             function,
             "decimal" | "numeric" | "varchar" | "char" | "timestamp" | "count" | "arrow_cast"
         );
+
         // `count(case when … then 1 end)` sees only whether there is a value.
         let is_counted = tokens
             .parent(at)
@@ -350,6 +355,7 @@ impl TokenCursor<'_, '_> {
                         .inside(case)
                         .is_some_and(|inside| tokens.key(inside.end + 1) == ")")
             });
+
         (is_counted && matches!(tokens.key(at + 1), "when" | "else" | "end"))
             || (is_alone
                 && (has_type || clause == "by" || (function, clause) == ("exists", "select")))
@@ -365,6 +371,7 @@ impl TokenCursor<'_, '_> {
             at..inside.end + 1,
             tokens.split(&inside, &[","]),
         );
+
         if let Some((_, operator, other)) = SWAPS.iter().find(|(function, ..)| *function == name) {
             // Ranks differ only for ties.
             let window = tokens
@@ -385,6 +392,7 @@ impl TokenCursor<'_, '_> {
             );
             self.swap(operator, *other, Some(EquivalenceClaim::Any(claims)));
         }
+
         let Some(first) = arguments.first() else {
             return;
         };
@@ -402,6 +410,7 @@ impl TokenCursor<'_, '_> {
             value: value.to_owned(),
             inner: Box::new(inner),
         };
+
         match name {
             "count" if tokens.key(first.start) != "distinct" && value != "*" => {
                 self.replace(
@@ -454,6 +463,7 @@ impl TokenCursor<'_, '_> {
         let Some(inside) = tokens.inside(at).filter(|_| tokens.key(at) == "case") else {
             return;
         };
+
         let parts = tokens.split(&inside, &["when", "else"]);
         let branches = claims::branches(tokens, at);
         for (branch, condition) in branches.iter().filter(|_| branches.len() > 1) {
@@ -464,6 +474,7 @@ impl TokenCursor<'_, '_> {
                 Some(EquivalenceClaim::NeverFalse(format!("not ({condition})"))),
             );
         }
+
         if let Some(otherwise) = parts
             .last()
             .filter(|part| tokens.before(part.start) == "else" && tokens.text(part) != "null")
@@ -485,6 +496,7 @@ impl TokenCursor<'_, '_> {
     fn rows(&mut self) {
         let (tokens, at) = (self.tokens, self.at);
         let (two, next) = (at..at + 2, tokens.key(at + 1));
+
         match tokens.key(at) {
             "join" => {
                 let start = tokens.start(at, |at| {
@@ -558,6 +570,7 @@ impl TokenCursor<'_, '_> {
         if (tokens.key(at), tokens.key(at + 1)) != ("order", "by") {
             return;
         }
+
         let end = tokens.end(at, |at| {
             matches!(
                 tokens.key(at),
@@ -574,6 +587,7 @@ impl TokenCursor<'_, '_> {
         if is_subquery && tokens.key(end) == ")" && !has_distinct_on {
             return;
         }
+
         for item in tokens.split(&(at + 2..end), &[","]) {
             let after = tokens.end(item.start, |at| {
                 at >= item.end || matches!(tokens.key(at), "asc" | "desc" | "nulls")
@@ -607,6 +621,7 @@ impl TokenCursor<'_, '_> {
         if tokens.before(clause.saturating_sub(1)) == "group" {
             return;
         }
+
         let read =
             (0..tokens.len()).filter_map(|start| match tokens.column(&(start..start + 3))? {
                 (qualifier, other) if qualifier == Some(view) => {
@@ -614,6 +629,7 @@ impl TokenCursor<'_, '_> {
                 }
                 _ => None,
             });
+
         let table =
             SelectAnalysis::around(tokens, scopes, at).and_then(|select| select.table(view));
         let find = |name: &str| table.and_then(|(facts, _)| facts.schema.get(name));
@@ -625,6 +641,7 @@ impl TokenCursor<'_, '_> {
             .map(|other| (other.to_owned(), quote_name(other)))
             .chain(read)
             .filter(|(other, _)| other != name);
+
         // Another type would only make the query invalid.
         let has_type = |other: &str| {
             find(other).map(|column| &column.ty) == find(name).map(|column| &column.ty)
@@ -634,6 +651,7 @@ impl TokenCursor<'_, '_> {
         else {
             return;
         };
+
         // `count` sees only whether there is a value. An outer join makes both columns null.
         let is_counted = (
             tokens.before(at.saturating_sub(1)),

@@ -91,12 +91,14 @@ impl Survivor {
             head.rsplit('\n').next().unwrap_or_default(),
             tail.lines().next().unwrap_or_default(),
         );
+
         // One blank is enough where a tag or a clause was.
         let rest = if change.replacement.is_empty() && start.ends_with(' ') {
             end.trim_start()
         } else {
             end
         };
+
         Self {
             operator: change.operator,
             path: change.path.clone(),

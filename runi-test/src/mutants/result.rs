@@ -117,6 +117,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             .into_iter()
             .find(|table| table.contains(&at) && self.is_outer(table));
         views.extend(own.and_then(|table| self.view(&table)));
+
         let rows = views.into_iter().map(|(alias, facts)| AggregatedView {
             facts: facts.clone(),
             alias,
@@ -125,9 +126,11 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         if (self.from.start..=self.filter.end).contains(&at) {
             return rows.collect();
         }
+
         let mut rows: Vec<AggregatedView<'t>> = rows
             .map(|rows| rows.assuming(typer, self.tokens.text(&self.filter)))
             .collect();
+
         let calls = aggregates(self.tokens, &self.whole);
         let known: Vec<RowFacts> = calls
             .iter()
@@ -147,6 +150,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 rows.facts.extend(aggregate.clone());
             }
         }
+
         rows
     }
 
@@ -168,6 +172,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         // Each group has a row.
         let has_value = self.is_grouped()
             && (argument == "*" || found.as_ref().is_some_and(|(_, typed)| !typed.nullable));
+
         let column = |ty, nullable| {
             RowFacts::new(Schema {
                 columns: vec![Column {
@@ -177,6 +182,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 }],
             })
         };
+
         if function == "count" {
             let sign = if has_value {
                 ValueSign::Positive
@@ -185,6 +191,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             };
             return Some(column(DataType::Int64, false).signed(typer, &name, Some(sign)));
         }
+
         let (rows, typed) = found?;
         let argument = rows.local(argument);
         let sign = rows.facts.sign(typer, &argument);
@@ -270,12 +277,14 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 .map(|rows| rows.assuming(typer, condition))
                 .collect();
         }
+
         let mut passed = self.passed();
         passed.retain(|((_, old), name)| {
             schema
                 .get(name)
                 .is_some_and(|new| new.ty == old.ty || new.ty.is_textual())
         });
+
         let mut keys: Vec<Vec<String>> = Vec::new();
         for (at, table) in self
             .tables()
@@ -297,6 +306,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                     ),
                 );
             }
+
             let mut candidates = view.keys.clone();
             candidates.extend(
                 rows.iter()
@@ -319,6 +329,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 }
             }
         }
+
         for (item, name) in self
             .items
             .iter()
@@ -337,6 +348,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                     .map(|columns| (name.to_owned(), columns)),
             );
         }
+
         keys.extend(self.clause_keys(&schema, &passed));
         keys.retain(|key| {
             key.iter()
@@ -365,6 +377,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 first.filter_map(|part| self.partition(&(part.start..part.end - 2), &passed)),
             );
         }
+
         let all = self
             .is_distinct
             .then(|| (0..schema.columns.len()).collect());
@@ -381,6 +394,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                     .collect::<Option<Vec<_>>>(),
             );
         }
+
         keys
     }
 
@@ -396,6 +410,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         let window = tokens
             .inside(call.start + 4)
             .filter(|window| is_numbering && window.end + 1 == call.end && !self.unnests())?;
+
         let name = |span: &TokenRange| {
             let origin = self.origin(span)?;
             passed
@@ -403,6 +418,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 .find(|(own, _)| *own == origin)
                 .map(|(_, name)| name.clone())
         };
+
         tokens
             .split(
                 &(window.start + 2..tokens.end(window.start, |at| tokens.key(at) == "order")),
@@ -425,12 +441,14 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         let Some((name, query)) = self.name(item).zip(tokens.inside(open)) else {
             return false;
         };
+
         let is_named = tokens.before(open) == "as" && tokens.name(open.saturating_sub(2)).is_some();
         let is_table = is_named
             || Self::around(tokens, self.scopes, open)
                 .is_some_and(|outer| outer.tables().iter().any(|table| table.start == open));
         let by_position = |group: &TokenRange| self.origin(group).is_none() && group.len() == 1;
         let shapes_rows = self.is_distinct || self.unnests() || self.groups.iter().any(by_position);
+
         let may_read = |other: usize| {
             let is_own = self.whole.contains(&other);
             let is_star = tokens.key(other) == "*"
@@ -447,6 +465,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 || matches!(tokens.key(other), "natural" | "recursive")
                 || (is_name && !is_allowed(other))
         };
+
         is_table
             && !self.scopes.has_unknown_tables(tokens)
             && self.whole.end == query.end

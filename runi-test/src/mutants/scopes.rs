@@ -37,6 +37,7 @@ impl QueryScopes {
         if is_recursive {
             views.to_mut().clear();
         }
+
         let mut at = level.start;
         while at < level.end {
             if tokens.key(at) == "select" {
@@ -47,6 +48,7 @@ impl QueryScopes {
                 at += 1;
                 continue;
             };
+
             self.enter(typer, tokens, &inside, &views);
             if is_defining && matches!(tokens.before(at), "as" | "materialized") && !is_recursive {
                 let start = tokens.start(at, |at| matches!(tokens.key(at), "," | "with"));
@@ -68,6 +70,7 @@ impl QueryScopes {
                 let facts = self.result(typer, tokens, &inside, &views);
                 self.subqueries.extend(facts.map(|facts| (at, facts)));
             }
+
             at = inside.end + 1;
         }
     }

@@ -56,15 +56,18 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             }
             at = tokens.parent(at)?;
         };
+
         let views = scopes.views.get(&(start - 1))?;
         let is_distinct = tokens.key(start) == "distinct";
         start += usize::from(is_distinct);
+
         let ends = |at: usize| {
             tokens.is_clause(at)
                 && (CLAUSES.contains(&tokens.key(at))
                     || (tokens.key(at) == "except" && tokens.before(at) != "*"))
         };
         let list = |start: usize| start..tokens.end(start, ends);
+
         let items = list(start);
         let from = if tokens.key(items.end) == "from" {
             list(items.end + 1)
@@ -81,6 +84,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         } else {
             Vec::new()
         };
+
         let is_plain = tokens.key(start) != "on"
             && groups
                 .iter()
@@ -94,6 +98,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             SET_OPERATIONS.contains(&tokens.key(at)) && tokens.before(at) != "*"
         });
         let filter = (from.end + 1).min(filter)..filter;
+
         is_plain.then_some(Self {
             tokens,
             scopes,
@@ -184,6 +189,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 .inside(table.start)
                 .map_or(table.start, |inside| inside.end),
         );
+
         let alias_at = last + 1 + usize::from(tokens.key(last + 1) == "as");
         let alias = tokens
             .name(alias_at)
@@ -192,6 +198,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         if alias.is_some() && tokens.key(alias_at + 1) == "(" {
             return None;
         }
+
         let named = || {
             self.views
                 .iter()
@@ -227,6 +234,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             .into_iter()
             .find(|table| table.start == join + 1)?;
         let (alias, target) = self.view(&table)?;
+
         let word = tokens.end(table.start, |at| {
             at >= table.end || matches!(tokens.key(at), "on" | "using")
         });
@@ -246,6 +254,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             },
             _ => return None,
         };
+
         let refers = |(name, facts): &(&str, &RowFacts)| {
             let mut references = facts
                 .references
@@ -270,6 +279,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
         let Some((alias, view)) = table.and_then(|table| self.view(&table)) else {
             return false;
         };
+
         // With these, a name without a qualifier can mean a column of the other side.
         let shares_names = self.from.clone().any(|at| {
             matches!(
@@ -282,6 +292,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 .typed(typer, &without_qualifier(tokens.text(part), alias));
             typed.is_some_and(|typed| !typed.proves_not_null.is_empty())
         };
+
         let alternatives = tokens.split(&self.filter, &["or"]);
         !shares_names
             && !alternatives.is_empty()
@@ -297,6 +308,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             let word = tokens.end(self.from.end, |next| words.contains(&tokens.key(next)));
             word <= at
         };
+
         let hides = |item: &TokenRange| {
             let name = tokens.name(if tokens.key(item.end) == "as" {
                 item.end + 1
@@ -319,6 +331,7 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
                 }
             })
         };
+
         follows(&["order"]) || (follows(&["having", "qualify"]) && self.items.iter().any(hides))
     }
 
@@ -352,12 +365,14 @@ impl<'s, 't> SelectAnalysis<'s, 't> {
             let is_alias = |item: &TokenRange| {
                 is_free && tokens.key(item.end) == "as" && tokens.token(item.end + 1) == text
             };
+
             number.or_else(|| {
                 self.items
                     .iter()
                     .position(|item| same_tokens(tokens.text(item), text) || is_alias(item))
             })
         };
+
         self.groups
             .iter()
             .map(position)

@@ -70,6 +70,7 @@ impl MutationSite {
                 bindings,
             } => (text, slot, compiled, role, bindings),
         };
+
         let tokens = TokenizedSql::new(text);
         let typer = SqlTyper { engine, bindings };
         let scopes = if let ClauseRole::Query(views) = role {
@@ -77,6 +78,7 @@ impl MutationSite {
         } else {
             QueryScopes::default()
         };
+
         let variants = patches(&tokens, &scopes).into_iter().map(|patch| {
             let is_equivalent = role.is_equivalent(typer, text, &tokens, &scopes, &patch);
             let Range { start, end } = patch.bytes;
@@ -160,6 +162,7 @@ impl<'a> SiteFinder<'a> {
                     &binding.contract,
                 );
             }
+
             rows.schema = node.schema.clone();
             let is_whole = matches!(&node.kind, NodeKind::Source(source) if !source.previous && !source.reads_only_new());
             rows.source_of = contract_of(node)
@@ -167,6 +170,7 @@ impl<'a> SiteFinder<'a> {
                 .map(|binding| binding.contract.name.clone());
             facts.push(rows);
         }
+
         if let PipelineSource::Scenario(scenario) = source {
             self.outputs(scenario, &facts);
         }
@@ -261,6 +265,7 @@ impl<'a> SiteFinder<'a> {
             NodeKind::Rows(rows) => &rows.uses,
             NodeKind::Query(query) => &query.uses,
         };
+
         let used;
         let body = match source {
             PipelineSource::Step(path, step) => {
@@ -288,6 +293,7 @@ impl<'a> SiteFinder<'a> {
                 }
             }
         };
+
         match &node.kind {
             NodeKind::Source(_) => {}
             NodeKind::Rows(rows) => self.rows(at, rows, body, facts.get(rows.input.index())?)?,
@@ -332,6 +338,7 @@ impl<'a> SiteFinder<'a> {
             bindings: &rows.bindings,
         };
         let within = input.within(typer, rows)?;
+
         self.guards(node, rows, body, input, &within, typer)?;
         for (at, ((block, action), facts)) in body
             .actions
@@ -409,6 +416,7 @@ impl<'a> SiteFinder<'a> {
                 }
             }
         }
+
         self.promises(node, body, &rows.then, rows.on_fail, within.last()?, typer);
         Some(())
     }
@@ -430,6 +438,7 @@ impl<'a> SiteFinder<'a> {
             let known = others
                 .into_iter()
                 .fold(input.clone(), |facts, other| facts.assuming(typer, other));
+
             // It does not matter whether the guard chooses a row that the step would not change.
             let reads = input.typed(typer, &guard.sql)?.reads;
             let known = known.with_values_in(|name| {
@@ -441,6 +450,7 @@ impl<'a> SiteFinder<'a> {
                 .filter(|_| !protects)
                 .into_iter()
                 .fold(known, |known, sql| known.promising(typer, &sql));
+
             let is_idle = known.always(typer, &guard.sql);
             let edit = PipelineEdit::Sql(
                 SqlSlot::Guard(node, at),
@@ -526,6 +536,7 @@ impl<'a> SiteFinder<'a> {
             bindings: &pipeline.variables,
         };
         self.enter(&pipeline.origin.path, &pipeline.slug);
+
         for (at, check) in pipeline.checks.iter().enumerate() {
             let written = scenario
                 .checks
@@ -549,6 +560,7 @@ impl<'a> SiteFinder<'a> {
                 typer,
             );
         }
+
         for (at, sink) in pipeline
             .sinks
             .iter()
@@ -615,6 +627,7 @@ fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) 
         RowAction::Rename(pairs) => pairs.iter().any(|(_, new)| new == column),
         _ => false,
     };
+
     let in_steps = pipeline
         .nodes
         .iter()
@@ -641,6 +654,7 @@ fn is_seen_after(pipeline: &Pipeline, node: usize, action: usize, column: &str) 
                 })
             }
         });
+
     let contracts = pipeline
         .nodes
         .iter()
@@ -675,6 +689,7 @@ fn changes_value(
     let ([(column, _)], [(_, value)]) = (compiled.as_slice(), written.as_slice()) else {
         return None;
     };
+
     let (old, new) = (
         &input.schema.get(column)?.ty,
         input.typed(typer, &value.text)?,
@@ -691,6 +706,7 @@ fn ignores_null(typer: SqlTyper<'_>, rows: &RowsNode, within: &[RowFacts], colum
     let (Some(input), Some(output)) = (within.first(), within.last()) else {
         return false;
     };
+
     // Whether a condition is neither true nor an error while these columns are null.
     let needs_value = |facts: &RowFacts, condition: &str, nulls: &[&str]| {
         RowFacts::of_types(&facts.schema)
@@ -702,6 +718,7 @@ fn ignores_null(typer: SqlTyper<'_>, rows: &RowsNode, within: &[RowFacts], colum
                         || is_one_operation(condition, &typed.fails_with, is_null))
             })
     };
+
     let mut nulls = vec![column];
     for (action, facts) in rows.actions.iter().zip(within) {
         let RowAction::Assign(assignments) = action else {
@@ -716,6 +733,7 @@ fn ignores_null(typer: SqlTyper<'_>, rows: &RowsNode, within: &[RowFacts], colum
         }
         nulls.extend(assignments.iter().map(|(target, _)| target.as_str()));
     }
+
     rows.then
         .iter()
         .all(|promise| needs_value(output, &format!("not ({}\n)", promise.sql), &nulls))

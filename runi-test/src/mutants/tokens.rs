@@ -61,6 +61,7 @@ impl<'t> TokenizedSql<'t> {
             }
             offset
         };
+
         let mut tokens = Self {
             text,
             items: Vec::new(),
@@ -82,6 +83,7 @@ impl<'t> TokenizedSql<'t> {
                 Token::SingleQuotedString(_) => (MutationTokenKind::Text, String::new()),
                 other => (MutationTokenKind::Symbol, other.to_string()),
             };
+
             let partner = open.pop_if(|start| {
                 matches!(
                     (tokens.key(*start), key.as_str()),
@@ -91,6 +93,7 @@ impl<'t> TokenizedSql<'t> {
             if let Some(start) = partner.and_then(|start| tokens.items.get_mut(start)) {
                 start.partner = Some(at);
             }
+
             let parent = open.last().copied();
             match key.as_str() {
                 "(" | "[" | "case" => open.push(at),
@@ -101,6 +104,7 @@ impl<'t> TokenizedSql<'t> {
                 }
                 _ => {}
             }
+
             tokens.items.push(MutationToken {
                 bytes,
                 kind,
@@ -109,6 +113,7 @@ impl<'t> TokenizedSql<'t> {
                 partner,
             });
         }
+
         tokens
     }
 

@@ -86,6 +86,7 @@ impl RowFacts {
     pub(super) fn sign(&self, typer: SqlTyper<'_>, sql: &str) -> Option<ValueSign> {
         self.typed(typer, sql)
             .filter(|typed| typed.ty.is_numeric() && is_exact(&typed.ty))?;
+
         let tokens = TokenizedSql::new(sql);
         let all = 0..tokens.len();
         let weakest = |parts: &[TokenRange]| {
@@ -100,6 +101,7 @@ impl RowFacts {
         let call = tokens
             .inside(1)
             .filter(|inside| tokens.key(1) == "(" && inside.end + 1 == all.end);
+
         let by_parts = match (
             call.map(|inside| tokens.split(&inside, &[",", "as"])),
             tokens.key(0),
@@ -136,6 +138,7 @@ impl RowFacts {
                 .and_then(|inside| weakest(&[inside])),
             _ => results(&tokens, &all).and_then(|results| weakest(&results)),
         };
+
         let bounds = [
             ("> 0", ValueSign::Positive),
             (">= 0", ValueSign::NotNegative),
@@ -163,6 +166,7 @@ impl RowFacts {
                 format!("not ({name} = {text})"),
             ]
         };
+
         for (_, all) in self.texts.iter().filter(|(own, _)| own == column) {
             let is_excluded = |value: &String| {
                 let others: Vec<String> = all
@@ -178,6 +182,7 @@ impl RowFacts {
                 .filter(|value| all.len() > MAX_VALUES || !is_excluded(value))
                 .cloned()
                 .collect();
+
             let mentioned = (0..tokens.len())
                 .filter(|at| tokens.kind(*at) == Some(MutationTokenKind::Text))
                 .map(|at| tokens.token(at));
@@ -191,6 +196,7 @@ impl RowFacts {
                 conditions.push(format!("{name} = {}", literal(only)));
             }
         }
+
         conditions
     }
 }

@@ -81,6 +81,7 @@ impl PropertyViolation {
         if actual.equals(expected) {
             return None;
         }
+
         let differing = expected
             .only(|name| !expected.agrees_in(actual, name))
             .table;
@@ -191,6 +192,7 @@ impl<'a> PropertyChecker<'a> {
         let CaptureError::Run { source } = &error else {
             return Err(error);
         };
+
         let (code, stage) = match source {
             _ if source.blame() != Blame::Data => return Err(error),
             EngineError::Query { stage, .. } | EngineError::RuleFailed { stage, .. } => {
@@ -205,6 +207,7 @@ impl<'a> PropertyChecker<'a> {
             .iter()
             .find(|node| node.name == stage)
             .map_or(&self.original.origin, |node| &node.origin);
+
         Ok(vec![PropertyViolation::new(
             code,
             stage.strip_prefix("sink:").unwrap_or(stage),
@@ -226,6 +229,7 @@ impl<'a> PropertyChecker<'a> {
             tables.iter_mut().for_each(change);
             capture(&self.pipeline, &inputs(self.sources, &tables, batch)?)
         };
+
         match property {
             PipelineProperty::Rules => Ok(first
                 .record
@@ -298,6 +302,7 @@ impl<'a> PropertyChecker<'a> {
         let mut violations: Vec<PropertyViolation> = broken
             .filter_map(|(index, count)| self.broken_rule(stage, index, count))
             .collect();
+
         let quarantined = if violations.is_empty() {
             Vec::new()
         } else {
@@ -315,6 +320,7 @@ impl<'a> PropertyChecker<'a> {
                 violation.message = format!("{}: {error}", violation.message);
             }
         }
+
         violations
     }
 
@@ -340,6 +346,7 @@ impl<'a> PropertyChecker<'a> {
                 .is_none_or(|contract| !is_expected(contract, rule))
                 .then(|| of_contract(&sink.name, &sink.origin, name));
         }
+
         let (node, part) = self
             .step_of(stage)
             .filter(|_| stage.kind != StageKind::Source)?;
@@ -347,6 +354,7 @@ impl<'a> PropertyChecker<'a> {
         if part != ":checks" && self.intent.lenient.contains(name) {
             return None;
         }
+
         let promise = |origin| {
             PropertyViolation::new(
                 &codes::BROKEN_PROMISE,
@@ -356,6 +364,7 @@ impl<'a> PropertyChecker<'a> {
                 format!("after `{name}`, \"{title}\" is false"),
             )
         };
+
         match (part, &node.kind) {
             // A step that does nothing has its contract to check the data.
             (":contract", NodeKind::Rows(rows)) if rows.actions.is_empty() => None,
@@ -399,6 +408,7 @@ impl<'a> PropertyChecker<'a> {
                 NodeKind::Source(_) => {}
             }
         }
+
         let again;
         let stages = if first
             .record
@@ -415,11 +425,13 @@ impl<'a> PropertyChecker<'a> {
             again = captured.record;
             &again.stages
         };
+
         if stages.iter().any(|stage| {
             stage.quarantined > 0 && matches!(stage.kind, StageKind::Rows | StageKind::Contract)
         }) {
             return Ok(Vec::new());
         }
+
         let count = |function: &str, name: &str| {
             let stage = stages.iter().find(|stage| stage.name == name)?;
             Some(match function {
@@ -428,6 +440,7 @@ impl<'a> PropertyChecker<'a> {
                 _ => stage.passed,
             })
         };
+
         let mut violations = Vec::new();
         for assert in self
             .original
@@ -456,6 +469,7 @@ impl<'a> PropertyChecker<'a> {
                 ));
             }
         }
+
         Ok(violations)
     }
 
@@ -478,6 +492,7 @@ impl<'a> PropertyChecker<'a> {
                     .any(|count| count.rows > 0 && chooses_a_row(&binding.contract, &count.rule))
             })
         };
+
         let choices: Vec<&StageRecord> = first.record.stages.iter().filter(has_chosen).collect();
         let sinks = self.sinks().filter(|sink| {
             choices.iter().all(|stage| {
@@ -523,6 +538,7 @@ impl<'a> PropertyChecker<'a> {
                 .and_then(|(schema, batches)| TestTable::from_batches(schema, batches).ok())
                 .unwrap_or_default()
         };
+
         let mut firsts = Vec::new();
         for sink in self.tables() {
             let mut inputs = inputs(self.sources, tables, usize::MAX)?;
@@ -530,6 +546,7 @@ impl<'a> PropertyChecker<'a> {
             inputs.before = Some(InitialRows::new(sink, empty));
             firsts.push((sink, capture(&self.pipeline, &inputs)?));
         }
+
         let mut violations = Vec::new();
         for (sink, first) in &firsts {
             let mut inputs = inputs(self.sources, tables, usize::MAX)?;
@@ -544,6 +561,7 @@ impl<'a> PropertyChecker<'a> {
                 })?;
             }
             inputs.before = Some(InitialRows::new(sink, all_rows(first, sink)));
+
             let (second, when) = (
                 ComparableOutput::of(&capture(&self.pipeline, &inputs)?, sink),
                 "after a second run on the same input",
@@ -556,6 +574,7 @@ impl<'a> PropertyChecker<'a> {
                 &first,
                 when,
             );
+
             // A column may tell when its row was loaded. In a key, or in a table with a history, this adds rows in each run.
             if violation.is_none() && reads_clock(self.original) {
                 let later = with_clock(
@@ -583,6 +602,7 @@ impl<'a> PropertyChecker<'a> {
             }
             violations.extend(violation);
         }
+
         Ok(violations)
     }
 
@@ -606,6 +626,7 @@ impl<'a> PropertyChecker<'a> {
         let is_only_classified = field.sensitivity.pii.is_none()
             && field.sensitivity.access.is_empty()
             && field.sensitivity.mask.is_none();
+
         let mut hiding: Vec<(&SinkNode, Vec<&String>)> = Vec::new();
         for sink in self.sinks() {
             let lineage = self
@@ -624,6 +645,7 @@ impl<'a> PropertyChecker<'a> {
             let (masked, open): (Vec<_>, Vec<_>) = lineage
                 .filter(|column| reads(&column.from))
                 .partition(|column| column.mask.is_some());
+
             let contract = sink.contract.as_ref().map(|binding| &binding.contract);
             let labeled = contract
                 .map(|contract| contract.sensitive_fields())
@@ -643,9 +665,11 @@ impl<'a> PropertyChecker<'a> {
                 ));
             }
         }
+
         if hiding.is_empty() || source.refers(field) || self.sources.iter().any(is_target) {
             return Ok(Vec::new());
         }
+
         // Whether a cell is null, or has only spaces and punctuation, is public.
         let is_secret = |text: &String| text.contains(char::is_alphanumeric);
         let others: Vec<String> = self.others[number]
@@ -661,6 +685,7 @@ impl<'a> PropertyChecker<'a> {
         let Ok(other) = self.run(&changed) else {
             return Ok(Vec::new());
         };
+
         let when = format!(
             "if only the values of `{}` in `{}` change",
             field.name, source.name

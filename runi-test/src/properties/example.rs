@@ -44,6 +44,7 @@ impl GeneratedExample {
         fn spanned<T>(value: T) -> Spanned<T> {
             Spanned::new(value, TextRange::default())
         }
+
         let range = TextRange::default();
         let table = |(name, table): &(String, TestTable)| ast::ExampleTable {
             name: Some(spanned(name.clone())),
@@ -58,6 +59,7 @@ impl GeneratedExample {
                 .collect(),
             range,
         };
+
         let (input, output) = (
             self.given.iter().map(table).collect(),
             self.then.iter().map(table).collect(),
@@ -107,6 +109,7 @@ impl GeneratedExample {
             "{HEAD}Examples: {}\n",
             title.split_whitespace().collect::<Vec<_>>().join(" ")
         );
+
         self.given
             .iter()
             .for_each(|(name, table)| write_table(&mut text, "Given", name, table));
@@ -114,6 +117,7 @@ impl GeneratedExample {
         self.then
             .iter()
             .for_each(|(name, table)| write_table(&mut text, "Then", name, table));
+
         let formatted = fmt::format(&text, FileKind::Feature);
         formatted
             .strip_prefix(HEAD)
@@ -133,6 +137,7 @@ fn write_table(text: &mut String, keyword: &str, name: &str, table: &TestTable) 
             quote(name)
         }
     ));
+
     let header: Vec<Option<String>> = table.columns.iter().cloned().map(Some).collect();
     for row in std::iter::once(&header).chain(&table.rows) {
         let cells = row.iter().map(|cell| match cell.as_deref() {

@@ -37,6 +37,7 @@ impl DeclaredIntent {
         else {
             return intent;
         };
+
         let lookup = suite.workspace.lookup();
         for step in &scenario.steps {
             let definitions = if step.body.is_empty() {
@@ -66,6 +67,7 @@ impl DeclaredIntent {
                 intent.lenient.insert(step.view().to_owned());
             }
         }
+
         let releases = scenario
             .steps
             .iter()
@@ -74,6 +76,7 @@ impl DeclaredIntent {
         intent.released = releases
             .filter_map(|release| release.value.field.rsplit('.').next().map(str::to_owned))
             .collect();
+
         let today = Date::from_unix(chrono::Utc::now().timestamp());
         intent.accepted = scenario
             .accepted
@@ -116,6 +119,7 @@ fn asks_for_a_value(pipeline: &Pipeline, condition: &Condition) -> bool {
     else {
         return false;
     };
+
     let is_optional = |from: &ColumnRef| {
         pipeline.nodes.iter().any(|node| {
             node.name == from.view
@@ -130,6 +134,7 @@ fn asks_for_a_value(pipeline: &Pipeline, condition: &Condition) -> bool {
         .iter()
         .flat_map(|sink| &sink.columns)
         .filter(|traced| traced.column == *column);
+
     format!("{is} {not} {null}").eq_ignore_ascii_case("is not null")
         && traced.any(|traced| matches!(traced.from.as_slice(), [(from, Influence::Identity)] if is_optional(from)))
 }
@@ -200,6 +205,7 @@ fn policies(contract: &mut Contract) -> Vec<(String, &mut Option<OnFail>)> {
         );
         keys.extend(&mut rules.unique);
     }
+
     found.extend(
         keys.into_iter()
             .map(|key| (key_name(key), &mut key.on_fail)),
@@ -216,6 +222,7 @@ fn policies(contract: &mut Contract) -> Vec<(String, &mut Option<OnFail>)> {
             &mut reference.on_fail,
         )
     }));
+
     found
 }
 

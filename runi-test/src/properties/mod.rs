@@ -95,6 +95,7 @@ pub(crate) fn check(
         .map(|sample| sample.tables.as_slice())
         .unwrap_or_default();
     let checker = PropertyChecker::new(pipeline, intent, &sources, others);
+
     let mut found = Vec::new();
     let mut notes = BTreeSet::new();
     let mut reached = BTreeSet::new();
@@ -102,6 +103,7 @@ pub(crate) fn check(
         .nodes
         .iter()
         .any(|node| matches!(node.kind, NodeKind::Query(_)));
+
     for (number, sample) in samples.iter().enumerate() {
         let mut results: Vec<(PipelineProperty, PropertyResult)> = Vec::new();
         match checker.run(&sample.tables) {
@@ -136,6 +138,7 @@ pub(crate) fn check(
                 }
             }
         }
+
         for (property, result) in results {
             let violations = result.unwrap_or_else(|error| {
                 notes.insert(format!("a check was skipped: {error}"));
@@ -150,6 +153,7 @@ pub(crate) fn check(
             }
         }
     }
+
     let mut findings = Vec::new();
     for (violation, property, sample) in &found {
         let covers = |accept: &&Accept| {
@@ -169,6 +173,7 @@ pub(crate) fn check(
             notes.insert(format!("also {}: {}", violation.code.id, violation.message));
         }
     }
+
     let unreached = checker
         .sinks()
         .filter(|sink| findings.is_empty() && !reached.contains(&sink.name));
@@ -178,6 +183,7 @@ pub(crate) fn check(
             sink.name
         )
     }));
+
     let notes = notes.into_iter().collect();
     Ok(if findings.is_empty() {
         Outcome::Held { notes }
@@ -200,6 +206,7 @@ fn add_violation<'s>(
                 && known.on == violation.on
                 && violation.expected.is_some()
     };
+
     match found.iter_mut().find(|known| is_explained(known)) {
         None => found.push((violation, property, sample)),
         // Fewer rows are shrunk sooner.
@@ -258,6 +265,7 @@ fn finding(
                 .is_some()
         },
     );
+
     let mut example = GeneratedExample::new(sources, &tables);
     let expected = last.expected.as_ref().map(output::printable);
     if let Some(expected) = expected.filter(|table| !table.columns.is_empty()) {
@@ -270,6 +278,7 @@ fn finding(
     };
     let until = (chrono::Utc::now() + chrono::Months::new(12)).format("%Y-12-31");
     let code = last.code.id;
+
     PropertyFinding {
         code,
         place: format!("{}:{}", last.origin.path, last.origin.line),
@@ -310,6 +319,7 @@ fn advice(code: &str) -> &'static str {
             "compute values only from the input, and do not add what the table has already",
         ),
     ];
+
     advice.into_iter().find(|(known, _)| *known == code).map_or(
         "do not choose or count rows by this field",
         |(_, advice)| advice,

@@ -120,6 +120,7 @@ impl ComparableOutput {
             }
             rows.push((exact, floats));
         }
+
         // The last digits of one float must not decide the order if a later one differs.
         let coarse = |floats: &[f64]| floats.iter().map(|float| *float as f32).collect::<Vec<_>>();
         rows.sort_by(|a, b| {

@@ -92,6 +92,7 @@ impl Proposals {
         let Some(scenario) = scenario else {
             return Ok(());
         };
+
         let search = ProposalSearch {
             suite,
             pipeline,
@@ -104,6 +105,7 @@ impl Proposals {
             .iter()
             .map(|example| example.title.value.clone())
             .collect();
+
         let is_done = |open: &BTreeSet<Item>| own.iter().all(|item| !open.contains(item));
         let mut waiting: Vec<(InputSample, usize)> = Vec::new();
         if !is_done(open) {
@@ -114,6 +116,7 @@ impl Proposals {
                     .map(|sample| (sample, 0)),
             );
         }
+
         while let Some((sample, splits)) = waiting.pop().filter(|_| !is_done(open)) {
             let Some(reached) = search.reached(&sample.tables) else {
                 waiting.extend(
@@ -129,6 +132,7 @@ impl Proposals {
             if wanted.is_empty() {
                 continue;
             }
+
             let tables = minimize(&search, &sample, &wanted);
             let Some(example) = search.example(&tables) else {
                 continue;
@@ -142,6 +146,7 @@ impl Proposals {
             if covers.is_empty() {
                 continue;
             }
+
             let title = unique_title(&sample, &mut titles);
             let (path, slug, end) = (
                 pipeline.origin.path.clone(),
@@ -158,6 +163,7 @@ impl Proposals {
             // The sample may have more to give.
             waiting.push((sample, splits));
         }
+
         Ok(())
     }
 
@@ -169,6 +175,7 @@ impl Proposals {
         let mut files = BTreeMap::new();
         let mut examples: Vec<&ExampleProposal> = self.examples.iter().collect();
         examples.sort_by_key(|example| example.end);
+
         for example in examples.into_iter().rev() {
             let Some(old) = suite.workspace.text(&example.path) else {
                 continue;
@@ -176,6 +183,7 @@ impl Proposals {
             let (_, new) = files
                 .entry(example.path.as_str())
                 .or_insert_with(|| (old.to_string(), old.to_string()));
+
             let last = old.get(..example.end).unwrap_or(&old).trim_end().len();
             let at = old
                 .get(last..)
@@ -191,6 +199,7 @@ impl Proposals {
                 },
             );
         }
+
         for (path, (old, new)) in &files {
             let counts = |text: &str| {
                 let (feature, problems) = lower::feature(path, &parse(text, FileKind::Feature));
@@ -214,6 +223,7 @@ impl Proposals {
                 return Err(*path);
             }
         }
+
         Ok(files)
     }
 }
@@ -230,6 +240,7 @@ fn minimize(
     } else {
         BTreeSet::new()
     };
+
     // Without the row that it refers to, a violating row would also break its reference.
     let references = search
         .sources
@@ -241,6 +252,7 @@ fn minimize(
     let tangled = (!sample.is_valid && !references.is_empty())
         .then(|| search.tangled(&sample.tables))
         .flatten();
+
     let reaches_all = |tables: &[TestTable]| {
         search
             .reached(tables)
@@ -253,6 +265,7 @@ fn minimize(
     } else {
         references
     };
+
     shrink(
         &search.sources,
         &sample.tables,

@@ -65,6 +65,7 @@ pub(super) fn samples(
         rng: SampleRng(settings.seed),
     };
     let (plain, mut violating) = generate(sources, settings)?;
+
     let mut samples = Vec::new();
     // With few values in each column there are ties and large groups. With many, there are rare values and groups of one row.
     for variety in [Some(3), None, Some(2), None, Some(6)] {
@@ -77,6 +78,7 @@ pub(super) fn samples(
             is_valid: true,
         });
     }
+
     // A sum of zero, or a group with only nulls, needs few rows.
     for (from, rows) in [(0, FEW), (2, 1), (0, 0)] {
         let mut tables = samples[from].tables.clone();
@@ -95,6 +97,7 @@ pub(super) fn samples(
             is_valid: true,
         });
     }
+
     let mut combined = plain;
     if mixer.combine(&mut combined) {
         mixer.join(&mut combined);
@@ -104,6 +107,7 @@ pub(super) fn samples(
             is_valid: true,
         });
     }
+
     mixer.join(&mut violating);
     refer_to_first_rows(sources, &mut violating);
     for (source, table) in sources.iter().zip(&mut violating) {
@@ -116,6 +120,7 @@ pub(super) fn samples(
         tables: violating,
         is_valid: false,
     });
+
     samples
         .iter_mut()
         .for_each(|sample| remove_future(pipeline, sources, sample));
@@ -140,6 +145,7 @@ fn refer_to_first_rows(sources: &[SyntheticSource], tables: &mut [TestTable]) {
         let is_invalid = |row: usize| {
             wrong.contains(&row) || broken.get(row).is_some_and(|rules| !rules.is_empty())
         };
+
         for reference in &source.contract.references {
             let target = sources
                 .iter()
@@ -195,6 +201,7 @@ fn generate(
     };
     let contracts: Vec<ContractEntry> = sources.iter().map(entry).collect();
     let mut options = Options::new(settings.rows, settings.seed);
+
     let (mut valid, mut violating) = (
         vec![TestTable::default(); sources.len()],
         vec![TestTable::default(); sources.len()],
@@ -210,6 +217,7 @@ fn generate(
         };
         let at = waiting.remove(waiting.iter().position(is_ready).unwrap_or(0));
         let (source, name) = (&sources[at], &sources[at].contract.name);
+
         // Two sources with one contract should not have the same rows.
         let twins = sources
             .iter()
@@ -217,6 +225,7 @@ fn generate(
             .filter(|other| other.contract.name == *name)
             .count();
         (options.rows, options.seed) = (settings.rows, settings.seed.wrapping_add(twins as u64));
+
         let batches = loop {
             let rows = Generator::new(name, &contracts, &options)
                 .and_then(|rows| Ok([rows.batch(0..options.rows)?, rows.violations()?.rows]));
@@ -233,6 +242,7 @@ fn generate(
                 Err(SynthError::Engine(error)) => return Err(error.into()),
             }
         };
+
         options.rows_of.insert(name.clone(), options.rows);
         let [good, bad] = batches;
         let kept = good.slice(0, good.num_rows().saturating_sub(bad.num_rows()));
@@ -245,6 +255,7 @@ fn generate(
             tame(source, table);
         }
     }
+
     Ok((valid, violating))
 }
 
@@ -283,6 +294,7 @@ fn tamed(field: &Field, text: &str) -> Option<String> {
         };
         return limit.map(|year| format!("{year}{rest}"));
     }
+
     let number: f64 = text.parse().ok().filter(|_| field.ty.is_numeric())?;
     let mut tame = if number.is_nan() || number > LARGE && !has_max {
         LARGE
@@ -291,6 +303,7 @@ fn tamed(field: &Field, text: &str) -> Option<String> {
     } else {
         number
     };
+
     // Sums of eighths are exact, so they do not depend on their order, not even after `round`.
     if matches!(field.ty, DataType::Float32 | DataType::Float64) && tame.abs() < LARGE {
         tame = if tame > 0.0 {
@@ -351,6 +364,7 @@ fn neighbours(constant: &ResolvedToken, ty: &DataType) -> Vec<String> {
         }
         _ => Vec::new(),
     };
+
     let mut texts: Vec<String> = texts.iter().filter_map(|text| fit(text, ty)).collect();
     let beside = |text: &String| {
         let (scale, arrow) = (scale(ty)?, to_arrow(ty));
@@ -363,6 +377,7 @@ fn neighbours(constant: &ResolvedToken, ty: &DataType) -> Vec<String> {
             .filter(|near| (scale.least..=scale.most).contains(near));
         plain::texts(&from_integers(near.map(Some), &arrow).ok()?).ok()
     };
+
     texts.extend(
         texts
             .first()
@@ -392,6 +407,7 @@ impl SampleMixer<'_> {
             };
             list.extend(neighbours(constant, &field.ty).into_iter().map(Some));
         }
+
         let common: &[&str] = if field.ty.is_numeric() {
             &["0", "0", "1", "-1"]
         } else {
@@ -411,6 +427,7 @@ impl SampleMixer<'_> {
                     .map(Some),
             );
         }
+
         // Many constants must not make nulls and zeros rare.
         others.extend(
             common
@@ -438,6 +455,7 @@ impl SampleMixer<'_> {
                         *other != at && fields[*other].ty == field.ty && field.ty.is_ordered()
                     })
                     .collect();
+
                 let rng = &mut self.rng;
                 let few: Vec<SampleCell> = (0..variety.unwrap_or(0))
                     .filter_map(|_| rng.pick(&usual))
@@ -466,6 +484,7 @@ impl SampleMixer<'_> {
         let numbers: Vec<&String> = numbers
             .filter(|number| !["0", "1"].contains(&number.as_str()))
             .collect();
+
         let mut is_changed = false;
         for (source, table) in self.sources.iter().zip(tables) {
             let fields = &source.contract.fields;
@@ -477,6 +496,7 @@ impl SampleMixer<'_> {
             let free: Vec<usize> = (0..fields.len())
                 .filter(|at| is_free(&fields[*at]))
                 .collect();
+
             let rng = &mut self.rng;
             let plan = |_| {
                 rng.pick(&free)
@@ -496,6 +516,7 @@ impl SampleMixer<'_> {
                 });
             }
         }
+
         is_changed
     }
 
@@ -509,6 +530,7 @@ impl SampleMixer<'_> {
                 .filter_map(|(number, source)| Some((number, source.position(name)?)))
                 .collect::<Vec<_>>()
         };
+
         // The side with the key keeps its values.
         let rank = |(number, at): (usize, usize)| {
             let contract = &sources[number].contract;
@@ -517,6 +539,7 @@ impl SampleMixer<'_> {
                 .filter(|key| key.contains(&contract.fields[at].name));
             (keys.map(|key| usize::MAX - key.len()).max(), number)
         };
+
         for (left, right) in &self.hints.joins {
             for (one, other) in with(left)
                 .into_iter()
@@ -533,6 +556,7 @@ impl SampleMixer<'_> {
                 let refers = |(number, at): (usize, usize)| {
                     sources[number].refers(&sources[number].contract.fields[at])
                 };
+
                 let mut copy = |to: (usize, usize), from: (usize, usize)| {
                     let known: Vec<SampleCell> = tables[from.0]
                         .rows

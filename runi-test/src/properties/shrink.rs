@@ -176,6 +176,7 @@ impl<F: FnMut(&[TestTable]) -> bool> Shrinker<'_, F> {
                 else {
                     continue;
                 };
+
                 let simple = if field.ty.is_numeric() {
                     ["1", "2", "3", "4"]
                 } else {
@@ -197,6 +198,7 @@ impl<F: FnMut(&[TestTable]) -> bool> Shrinker<'_, F> {
                     .filter_map(|text| fit(text, &field.ty))
                     .find(is_new);
                 seen.extend(new.iter().chain([&old]).cloned());
+
                 let mut tables = self.tables.clone();
                 let cells = tables
                     .iter_mut()

@@ -39,6 +39,7 @@ impl SyntheticSource {
                     })?;
             found.extend((!source.previous).then_some((&node.name, &binding.contract)));
         }
+
         let source = |(name, contract): &(&String, &Contract)| {
             let mut contract = (*contract).clone();
             contract.references.retain(|reference| {
@@ -46,6 +47,7 @@ impl SyntheticSource {
                     .iter()
                     .any(|(_, other)| other.name == reference.contract)
             });
+
             let mut of_row = Contract {
                 fields: explicit(&contract).fields,
                 rules: contract.rules.clone(),
@@ -63,6 +65,7 @@ impl SyntheticSource {
                 rules,
             })
         };
+
         found.iter().map(source).collect()
     }
 
@@ -99,6 +102,7 @@ impl SyntheticSource {
                 .0,
             )
         };
+
         let columns = self
             .contract
             .fields
@@ -106,6 +110,7 @@ impl SyntheticSource {
             .enumerate()
             .map(column)
             .collect::<Option<_>>()?;
+
         let verdicts = self
             .rules
             .evaluate(
@@ -139,6 +144,7 @@ impl SyntheticSource {
                 None => {}
             }
         }
+
         let old: Vec<TestRow> = proposals
             .iter()
             .map(|(number, _)| table.rows[*number].clone())
@@ -153,6 +159,7 @@ impl SyntheticSource {
         else {
             return 0;
         };
+
         let keys = self
             .contract
             .unique_columns()
@@ -173,6 +180,7 @@ impl SyntheticSource {
             .flat_map(keys_of)
             .filter(|key| !key.1.contains(&None) && !taken.insert(key.clone()))
             .collect();
+
         let mut accepted = 0;
         for (((number, _), row), _) in proposals
             .iter()
@@ -194,6 +202,7 @@ impl SyntheticSource {
                 accepted += 1;
             }
         }
+
         accepted
     }
 }

@@ -24,6 +24,7 @@ pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<ResolvedToken> {
     let tokens = Tokenizer::new(&GenericDialect {}, sql)
         .tokenize()
         .unwrap_or_default();
+
     let mut parts = Vec::new();
     let mut sign = "";
     for token in tokens
@@ -60,6 +61,7 @@ pub(super) fn parts(sql: &str, bindings: &Bindings) -> Vec<ResolvedToken> {
         });
         sign = next_sign;
     }
+
     parts
 }
 
@@ -102,6 +104,7 @@ fn each_sql(pipeline: &mut Pipeline, mut visit: impl FnMut(&mut String, &Binding
             }
         }
     }
+
     pipeline
         .checks
         .iter_mut()
@@ -167,10 +170,12 @@ pub(super) fn with_clock(pipeline: &Pipeline, at: DateTime<Utc>) -> Pipeline {
             rest = call.filter(|_| clock.is_some()).unwrap_or(after);
             text.push_str(&clock.unwrap_or_else(|| token.to_string()));
         }
+
         if has_clock {
             *sql = text;
         }
     });
+
     pipeline
 }
 
@@ -213,6 +218,7 @@ impl SqlHints {
                 }
             }
         }
+
         let field = |part: &ResolvedToken| match part {
             ResolvedToken::Name(name) if fields.contains(&name.as_str()) => Some(name.clone()),
             ResolvedToken::Name(name) => renamed
@@ -221,6 +227,7 @@ impl SqlHints {
                 .map(|(_, old)| old.clone()),
             _ => None,
         };
+
         let mut hints = Self {
             names: names(pipeline, ""),
             ..Self::default()
@@ -254,6 +261,7 @@ impl SqlHints {
                 }
             }
         });
+
         hints
     }
 }

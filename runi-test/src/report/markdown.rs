@@ -22,6 +22,7 @@ impl TestResult {
             code(&self.name),
             code(&self.place)
         )];
+
         match &self.outcome {
             Outcome::Failed {
                 differences,
@@ -69,6 +70,7 @@ impl TestResult {
             }
             Outcome::Passed | Outcome::Updated | Outcome::Held { .. } => {}
         }
+
         parts.join("\n\n") + "\n"
     }
 }
@@ -90,6 +92,7 @@ fn add_diff(parts: &mut Vec<String>, sink: &str, diff: &TableDiff) {
             text(problem.help)
         ));
     }
+
     parts.push(format!("{}: {}", code(sink), prose(&headline(diff))));
     let notes: Vec<String> = notes(diff, SHOWN)
         .iter()
@@ -105,6 +108,7 @@ fn add_diff(parts: &mut Vec<String>, sink: &str, diff: &TableDiff) {
     let columns = changed_columns(diff)
         .map(|columns| format!("Changed columns: {}", prose(&columns)))
         .unwrap_or_default();
+
     parts.extend(
         [notes.join("\n"), table(diff), more, columns]
             .into_iter()
@@ -124,6 +128,7 @@ fn cell(value: Option<&str>) -> String {
 fn table(diff: &TableDiff) -> String {
     // The key and the changed columns get their place first.
     let is_changed = |name: &String| diff.by_column.iter().any(|changed| changed.column == *name);
+
     let mut shown: Vec<usize> = (0..diff.columns.len()).collect();
     shown.sort_by_key(|at| {
         (
@@ -133,6 +138,7 @@ fn table(diff: &TableDiff) -> String {
     });
     shown.truncate(MAX_COLUMNS);
     shown.sort_unstable();
+
     let line = |change: &str, row: String, cells: Vec<String>| {
         format!("| {change} | {row} | {} |", cells.join(" | "))
     };
@@ -148,6 +154,7 @@ fn table(diff: &TableDiff) -> String {
             })
             .collect()
     };
+
     let mut lines = Vec::new();
     for changed in diff.changed.iter().take(SHOWN) {
         let one = |at: &usize| match changed
@@ -167,12 +174,14 @@ fn table(diff: &TableDiff) -> String {
             shown.iter().map(one).collect(),
         ));
     }
+
     lines.extend(
         diff.missing
             .iter()
             .take(SHOWN)
             .map(|(row, cells)| line("removed", row.to_string(), plain(cells, false))),
     );
+
     let place = |at: usize| {
         diff.extra_at
             .get(at)
@@ -186,6 +195,7 @@ fn table(diff: &TableDiff) -> String {
             .take(SHOWN)
             .map(|(at, cells)| line("added", place(at), plain(cells, true))),
     );
+
     lines.extend(diff.moved.iter().take(SHOWN).map(|moved| {
         line(
             "moved",
@@ -193,9 +203,11 @@ fn table(diff: &TableDiff) -> String {
             plain(&moved.cells, true),
         )
     }));
+
     if lines.is_empty() || shown.is_empty() {
         return String::new();
     }
+
     let header = line(
         "",
         "row".to_owned(),

@@ -156,6 +156,7 @@ impl ColumnGenerator {
             };
             return self.pick(&cells.iter().map(pick).collect::<Vec<_>>());
         }
+
         let drawn = until_valid(cells, |cells, attempt| {
             let mut values = self.draw(cells, attempt)?;
             // A reference must keep the value of its target.
@@ -174,6 +175,7 @@ impl ColumnGenerator {
             };
             Ok((vec![values], valid))
         })?;
+
         let values = drawn
             .map_err(|cell| self.stuck(cell.row))?
             .pop()
@@ -214,6 +216,7 @@ impl ColumnGenerator {
                 .filter(|_| is_usual(cell))
                 .map(|learned| learned.hint(*cell, attempt))
         };
+
         let pick = |cell: &CellRequest| {
             let of_cell = derive(derive(self.seed, cell.row), cell.attempt);
             let mut hash = derive(of_cell, attempt + 1);
@@ -250,6 +253,7 @@ impl ColumnGenerator {
                 _ => ValuePick::Unusual(hash),
             }
         };
+
         let values = self.pick(&cells.iter().map(pick).collect::<Vec<_>>())?;
         match (&self.learned, &self.source) {
             (Some(learned), ValueSource::Own(_)) => replace(values, learned.sample(), |at| {

@@ -69,6 +69,7 @@ impl ValueDomain {
     pub(super) fn of_type(name: &str, ty: &DataType, locale: &Locale) -> Result<Self> {
         let part = |name: &str, ty: &DataType| Self::of_type(name, ty, locale);
         let field = Field::new(name, ty.clone());
+
         let domain = match ty {
             DataType::Boolean => Some(Self::OneOf(Arc::new(BooleanArray::from(vec![false, true])))),
             DataType::Enum(values) => Some(Self::OneOf(Arc::new(
@@ -97,6 +98,7 @@ impl ValueDomain {
             _ => NumberDomain::new(&field, (i128::MIN, i128::MAX))?
                 .map(|numbers| Self::Numbers(Box::new(numbers))),
         };
+
         domain.ok_or_else(|| {
             GenerationFailure::internal(format!("`{name}` has the type {ty}, which has no values"))
         })
@@ -205,6 +207,7 @@ impl ValueDomain {
                     other => other,
                 });
                 let (_, values) = items(picks, (0, most), |pick, at| value.part(pick, at));
+
                 let parts = [(key, keys), (value, values)].into_iter().zip(fields);
                 let columns = parts
                     .map(|((domain, picks), field)| domain.values(&picks, field.data_type(), seed));
@@ -281,6 +284,7 @@ fn string_values(
             None,
         )?);
     }
+
     let (mut column, mut text) = (StringViewBuilder::with_capacity(picks.len()), String::new());
     for pick in picks {
         match *pick {
@@ -298,6 +302,7 @@ fn string_values(
             }
         }
     }
+
     Ok(Arc::new(column.finish()))
 }
 

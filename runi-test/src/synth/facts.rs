@@ -109,6 +109,7 @@ impl ConstraintFinder<'_> {
         if holds && let Some(fact) = self.mend(expr) {
             self.found.push(vec![fact]);
         }
+
         match expr {
             Expr::Case {
                 operand,
@@ -264,6 +265,7 @@ impl ConstraintFinder<'_> {
             };
             self.add_pattern(field, format!("[a-z]{{{repeats}}}"), optional);
         }
+
         if let (
             [field],
             ConstraintOperator::Equal | ConstraintOperator::AtLeast | ConstraintOperator::More,
@@ -287,6 +289,7 @@ impl ConstraintFinder<'_> {
                 .map(|fact| vec![fact]),
             );
         }
+
         let mut facts = Vec::new();
         if let ([inner], ConstraintOperator::Less | ConstraintOperator::AtMost) =
             (&arguments(left, "abs")[..], test)
@@ -304,6 +307,7 @@ impl ConstraintFinder<'_> {
             self.solve(left, test, right_sql, optional, &mut facts);
             self.solve(right, test.mirrored(), left_sql, optional, &mut facts);
         }
+
         let stands_alone = |fact: &FieldConstraint| {
             [left, right]
                 .into_iter()
@@ -323,6 +327,7 @@ impl ConstraintFinder<'_> {
         facts: &mut Vec<FieldConstraint>,
     ) {
         let mut solve = |side, test, other| self.solve(side, test, other, optional, facts);
+
         match side {
             Expr::Nested(inner) => solve(inner, test, other),
             Expr::BinaryOp {
@@ -413,6 +418,7 @@ impl ConstraintFinder<'_> {
                 format!("case when {} then {sql} end", self.guards.join(" and "))
             }
         };
+
         let operands: Vec<String> = operands.into_iter().map(guarded).collect();
         let needs = fields_in(&operands.join(", "), self.contract);
         (!needs.contains(&field)).then_some(FieldConstraint {

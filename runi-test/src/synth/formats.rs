@@ -47,6 +47,7 @@ pub(super) fn patterns(format: &str, locale: &Locale) -> Vec<String> {
         ],
         _ => &[],
     };
+
     patterns
         .iter()
         .map(|pattern| (*pattern).to_owned())

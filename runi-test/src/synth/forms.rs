@@ -96,6 +96,7 @@ pub(super) fn mended(condition: &Expr) -> Option<(&Expr, String)> {
     if let [text, part] = arguments(condition, "contains")[..] {
         return Some((text, format!("{text} || ({part})")));
     }
+
     match condition {
         Expr::Like {
             negated: false,
@@ -116,6 +117,7 @@ fn mended_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
     if let [text, length] = arguments(side, "left")[..] {
         return Some((text, format!("({other}) || substr({text}, ({length}) + 1)")));
     }
+
     match bare(side) {
         // Rounding would turn all small numbers into zero.
         Expr::BinaryOp {
@@ -154,6 +156,7 @@ fn mended_side<'a>(side: &'a Expr, other: &Expr) -> Option<(&'a Expr, String)> {
 /// Whether an expression has different results for different integers or texts in its only field, as `'ORD-' || id` has.
 pub(super) fn keeps_apart(expr: &Expr) -> bool {
     let is_constant = |expr: &Expr| matches!(bare(expr), Expr::Value(_));
+
     match bare(expr) {
         Expr::Identifier(_) => true,
         Expr::Cast {

@@ -57,6 +57,7 @@ impl FieldGroup {
             joined.sort_unstable();
             sets.push(joined);
         }
+
         let group = |fields: Vec<usize>| {
             let columns = fields.iter().map(|at| Arc::clone(&columns[*at])).collect();
             let mut group = Self {
@@ -86,6 +87,7 @@ impl FieldGroup {
             }
             Ok(group)
         };
+
         sets.into_iter().map(group).collect()
     }
 
@@ -110,6 +112,7 @@ impl FieldGroup {
                 .map(|column| column.values(&cells))
                 .collect();
         };
+
         until_valid(rows, |rows, attempt| self.draw(judge, rows, attempt))?.map_err(|row| {
             GenerationFailure::Stuck {
                 contract: self
@@ -140,6 +143,7 @@ impl FieldGroup {
                 vec![(i128::MIN, i128::MAX); rows.len()],
                 vec![false; rows.len()],
             );
+
             // All fields of a row choose the same side of an `or`, so that each side gets rows.
             let side = |at: usize| {
                 below(
@@ -147,6 +151,7 @@ impl FieldGroup {
                     computed.facts.len() as u64,
                 ) + 2
             };
+
             for ((fact, expr), number) in computed
                 .facts
                 .iter()
@@ -192,6 +197,7 @@ impl FieldGroup {
                         operand.map_or(spans[at], |operand| fact.test.narrow(spans[at], operand));
                 }
             }
+
             if let Some(numbers) = column.numbers() {
                 let moved = to_integers(&values)?
                     .into_iter()
@@ -201,6 +207,7 @@ impl FieldGroup {
             }
             columns[computed.column] = values;
         }
+
         let mut valid = judge.accepts(&columns)?;
         for (column, values) in self.columns.iter().zip(&columns) {
             column.reject_real(values, &mut valid)?;
@@ -218,6 +225,7 @@ impl FieldGroup {
             .max()
             .unwrap_or(0)
             .max(1);
+
         let column = |(column, turn): (&Arc<ColumnGenerator>, u64)| {
             let cell = |row: &u64| {
                 let has_edge =
@@ -263,12 +271,14 @@ fn computed(
             )
         })
     });
+
     let mut waiting: Vec<ConstrainedColumn> = (0..columns.len())
         .map(|column| ConstrainedColumn {
             column,
             facts: Vec::new(),
         })
         .collect();
+
     for mut sides in all {
         let turn = if has_key(&sides) {
             0
@@ -302,6 +312,7 @@ fn computed(
             waiting[fact.field].facts.push((fact, expr));
         }
     }
+
     waiting.retain(|computed| !computed.facts.is_empty());
     let is_ready = |one: &ConstrainedColumn, waiting: &[ConstrainedColumn]| {
         !waiting.iter().any(|other| {
@@ -317,6 +328,7 @@ fn computed(
     {
         ordered.push(waiting.remove(at));
     }
+
     ordered
 }
 

@@ -111,6 +111,7 @@ pub(super) fn until_valid<T: Copy>(
     if !first.1.contains(&false) {
         return Ok(Ok(first.0));
     }
+
     let (mut first, mut waiting) = (
         Some(first),
         items
@@ -133,11 +134,13 @@ pub(super) fn until_valid<T: Copy>(
         for (row, (at, _)) in waiting.iter().enumerate().filter(|(row, _)| valid[*row]) {
             found[*at] = (draws.len(), row);
         }
+
         let (width, mut verdicts) = (columns.len(), valid.iter());
         waiting.retain(|_| verdicts.next() == Some(&false));
         if valid.contains(&true) {
             draws.push(columns);
         }
+
         if waiting.is_empty() {
             let column = |at: usize| {
                 interleave(
@@ -153,6 +156,7 @@ pub(super) fn until_valid<T: Copy>(
                 .collect::<std::result::Result<_, _>>()?));
         }
     }
+
     Ok(waiting
         .first()
         .map_or(Ok(Vec::new()), |(_, item)| Err(*item)))

@@ -49,6 +49,7 @@ impl DistinctValues {
                 .learned
                 .as_ref()
                 .map_or(0, |learned| learned.real_values());
+
         while values < wanted && checked < count && gap < max_gap {
             let end = count.min(checked + (wanted - values).max(gap).clamp(64, 64 * CHUNK));
             let starts: Vec<u64> = (checked..end).step_by(CHUNK as usize).collect();
@@ -79,9 +80,11 @@ impl DistinctValues {
             }
             checked = end;
         }
+
         if values == 0 {
             return Err(column.stuck(0));
         }
+
         let is_own = matches!(column.source, ValueSource::Own(_));
         let spare_sets = if is_own {
             (count - values - gaps.len() as u64) / values
@@ -133,6 +136,7 @@ pub(super) fn assign(
 ) -> Result<()> {
     let mut keys: Vec<&[String]> = contract.unique_columns().collect();
     keys.sort_by_key(|key| key.len());
+
     let is_enough = |column: &ColumnGenerator| {
         column
             .distinct
@@ -143,6 +147,7 @@ pub(super) fn assign(
         .filter(|at| is_enough(&columns[*at]))
         .map(|at| vec![at])
         .collect();
+
     for key in keys {
         let mut fields: Vec<usize> = (0..columns.len())
             .filter(|at| key.contains(&columns[*at].name))
@@ -153,6 +158,7 @@ pub(super) fn assign(
         {
             continue;
         }
+
         let taken = fields
             .iter()
             .filter_map(|at| columns[*at].distinct.as_ref())
@@ -166,6 +172,7 @@ pub(super) fn assign(
                 std::cmp::Reverse(columns[*at].count()),
             )
         });
+
         let mut plan = digits(columns, &fields, rows, true)?;
         if plan.1 < rows {
             plan = digits(columns, &fields, rows, false)?;
@@ -178,6 +185,7 @@ pub(super) fn assign(
                 rows,
             ));
         }
+
         unique.push(fields.iter().copied().take(plan.0.len()).collect());
         for (at, distinct) in fields.into_iter().zip(plan.0) {
             columns[at].distinct = Some(distinct);
@@ -196,12 +204,14 @@ fn digits(
     let Some((first, others)) = fields.split_first() else {
         return Ok((Vec::new(), 0));
     };
+
     let wanted = match &columns[*first].source {
         _ if !share || others.is_empty() => rows,
         ValueSource::Reference { rows: targets, .. } => rows.div_ceil(SHARED).min(*targets),
         ValueSource::Own(_) => rows.div_ceil(SHARED),
     };
     let first = DistinctValues::new(&columns[*first], wanted)?;
+
     let (mut digits, mut shared) = (Vec::new(), 1_u64);
     for other in others {
         let needed = rows.div_ceil(first.values.saturating_mul(shared));
@@ -216,6 +226,7 @@ fn digits(
             shared *= base;
         }
     }
+
     let combinations = first.values.saturating_mul(shared);
     let others = digits.into_iter().map(|digit| DistinctValues {
         shared: Some(shared),

@@ -90,6 +90,7 @@ impl Profile {
             },
             &ReadOptions::default(),
         )?;
+
         let sensitive = sensitive_fields(contract, contracts);
         let is_secret = |field: &Field| {
             sensitive.contains(&field.name)
@@ -102,6 +103,7 @@ impl Profile {
             is_secret(field) && matches!(field.ty, DataType::Boolean | DataType::Enum(_))
         };
         let is_avoided = |field: &Field| is_secret(field) && !is_ignored(field);
+
         let mut real = vec![HashSet::new(); contract.fields.len()];
         let mut sample = RowReservoir {
             batches: Vec::new(),
@@ -128,6 +130,7 @@ impl Profile {
                 sample.add(batch).map_err(super::engine_error)?;
             }
         }
+
         if sample.batches.iter().all(|batch| batch.num_rows() == 0) {
             let (source_name, file) = (contract.name.clone(), source.name.to_owned());
             let reason = if malformed > 0 {
@@ -142,6 +145,7 @@ impl Profile {
             }
             .into());
         }
+
         let sample = concat_batches(&contract_schema(contract), &sample.batches)
             .map_err(super::engine_error)?;
         let mut fields: Vec<FieldProfile> = Vec::new();
@@ -156,6 +160,7 @@ impl Profile {
             profile.follows = best_predictor(&profile, &fields);
             fields.push(profile);
         }
+
         Ok(Self(Arc::new(fields)))
     }
 
@@ -225,6 +230,7 @@ pub(super) fn sensitive_targets<'a>(
             open.push((target, reference.target.as_str()));
         }
     }
+
     found
 }
 
@@ -303,6 +309,7 @@ impl RowReservoir {
                 .collect();
             filter_record_batch(batch, &BooleanArray::from(kept))
         };
+
         self.batches.push(thinned(batch, self.one_in)?);
         if self
             .batches
@@ -340,9 +347,11 @@ impl FieldProfile {
             };
             plain::texts(sample)?.into_iter().map(number).collect()
         };
+
         let mut sorted: Vec<usize> = (0..keys.len()).collect();
         sorted.sort_by_key(|row| keys[*row]);
         let present: Vec<i128> = sorted.iter().filter_map(|row| keys[*row]).collect();
+
         let (mut hints, mut class_of, mut classes) = (
             vec![SampleHint::Null; keys.len()],
             vec![0; keys.len()],
@@ -378,6 +387,7 @@ impl FieldProfile {
             }
             before += equal.iter().filter(|row| keys[**row].is_some()).count();
         }
+
         Ok(Self {
             name: field.name.clone(),
             ty: field.ty.clone(),

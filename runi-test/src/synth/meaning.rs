@@ -95,6 +95,7 @@ pub(super) fn of(field: &Field) -> Option<SemanticType> {
             })
             .map(|(_, meaning)| *meaning)
     };
+
     // `first_name @pii(name)` is a first name, but `contact @pii(email)` is an address.
     match (
         field.sensitivity.pii.as_deref().and_then(find),

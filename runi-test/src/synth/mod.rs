@@ -179,11 +179,13 @@ impl<'a> Generator<'a> {
             let contract = explicit(&planner.entry(name)?.binding.contract);
             let (schema, columns) = (contract_schema(&contract), planner.columns(&contract)?);
             let groups = FieldGroup::all(&contract, &columns, planner.clock())?;
+
             // One row shows a contradiction much sooner than many.
             assemble(&groups, &schema, &[0])?;
             let rows: Vec<u64> = (0..options.rows.clamp(1, TRIAL_ROWS)).collect();
             let bytes = assemble(&groups, &schema, &rows)?.get_array_memory_size() as u64;
             let batch_rows = (BATCH_BYTES * TRIAL_ROWS / bytes.max(1)).clamp(16, BATCH_ROWS);
+
             Ok(Self {
                 planner: SynthPlanner { contracts, options },
                 contract,
@@ -193,6 +195,7 @@ impl<'a> Generator<'a> {
                 batch_rows,
             })
         };
+
         plan().map_err(|failure| failure.explained(&planner))
     }
 
@@ -228,6 +231,7 @@ impl<'a> Generator<'a> {
                     .max(*needed);
             }
         }
+
         targets
     }
 
@@ -297,6 +301,7 @@ impl<'a> Generator<'a> {
                     .map(|start| self.rows(*start..rows.min(start.saturating_add(size))))
                     .collect::<Vec<_>>()
             };
+
             let (written, next) = rayon::join(|| ready.iter().try_for_each(&mut write), generate);
             written?;
             ready = next
@@ -305,6 +310,7 @@ impl<'a> Generator<'a> {
                 .map_err(|failure| failure.explained(&self.planner))?;
             start = start.saturating_add(size * BATCHES);
         }
+
         Ok(())
     }
 }

@@ -44,6 +44,7 @@ impl NumberDomain {
         let of_type = scale
             .as_ref()
             .map_or((-largest, largest), |scale| (scale.least, scale.most));
+
         let of_range = match field
             .rules
             .range
@@ -55,10 +56,12 @@ impl NumberDomain {
             Some(Bounds::Float { lo, hi }) => both(of_type, (position(lo, &ty), position(hi, &ty))),
             None => of_type,
         };
+
         let allowed = both(of_range, limits);
         if allowed.0 > allowed.1 {
             return Ok(None);
         }
+
         let one = scale.as_ref().map_or(1, |scale| scale.step);
         let days = if meaning == Some(SemanticType::Birth) {
             BIRTHS
@@ -83,6 +86,7 @@ impl NumberDomain {
                 (one / 100).max(1),
             ),
         };
+
         let mut marks: Vec<i128> = [allowed.0, allowed.1]
             .into_iter()
             .filter(|bound| ![of_type.0, of_type.1].contains(bound))
@@ -97,6 +101,7 @@ impl NumberDomain {
             step,
             marks,
         };
+
         let inside = both(usual, allowed);
         numbers.usual = if numbers.marks.len() == 2 && (meaning.is_none() || inside.0 >= inside.1) {
             allowed
@@ -152,6 +157,7 @@ impl NumberDomain {
                 },
             )
         };
+
         if (lo..=hi).contains(&round) {
             round
         } else {
@@ -218,12 +224,14 @@ impl NumberDomain {
                 to = to.min(from + most)
             }
         }
+
         let step = self.step.unsigned_abs();
         let steps = if self.ty.is_integer() {
             0
         } else {
             (to.abs_diff(from) / step).min(1 << 62) as u64
         };
+
         starting_with(&self.marks, number, |number| {
             // First come the round usual values, then those between them, and then all others.
             let offset = match number.checked_div(steps).map(u128::from) {

@@ -56,6 +56,7 @@ impl PatternNode {
                 kind: PatternNodeKind::All(parts),
             }
         };
+
         match hir.kind() {
             HirKind::Empty | HirKind::Look(_) => all(Vec::new()),
             HirKind::Literal(literal) => all(String::from_utf8_lossy(&literal.0)
@@ -103,6 +104,7 @@ impl PatternNode {
         if !fits(self) {
             return None;
         }
+
         let start = out.len();
         // A part gets the lengths that leave enough, and not too much, for the parts after it.
         let mut part = |node: &Self, at: usize, rest: LengthRange| {
@@ -113,6 +115,7 @@ impl PatternNode {
             );
             node.expand(lengths, derive(hash, at as u64), work, out)
         };
+
         match &self.kind {
             PatternNodeKind::Char(set) => (!set.is_empty()).then(|| out.push(Arc::clone(set))),
             PatternNodeKind::All(parts) => {
@@ -156,6 +159,7 @@ fn characters(class: &Class) -> CharSet {
             .map(|range| (char::from(range.start()), char::from(range.end().min(0x7F))))
             .collect(),
     };
+
     let all = || ranges.iter().flat_map(|(start, end)| *start..=*end);
     let printable: Vec<char> = all()
         .take_while(char::is_ascii)
@@ -198,6 +202,7 @@ impl PatternGenerator {
         let node = PatternNode::new(&regex_syntax::parse(pattern).ok()?);
         let (lo, limit) = (lengths.0.max(node.lengths.0), lengths.1.min(node.lengths.1));
         let hi = limit.min(MAX_LENGTH);
+
         let expand = |lengths: LengthRange, tries: u64| {
             let (node, mut work) = (&node, MAX_WORK);
             (0..tries).filter_map(move |number| {
@@ -213,6 +218,7 @@ impl PatternGenerator {
                 Some(shape)
             })
         };
+
         let exactly = |length: usize| {
             expand((length, length), 32)
                 .next()
@@ -223,6 +229,7 @@ impl PatternGenerator {
                 .into_iter()
                 .flatten()
                 .collect();
+
         let (mut shapes, mut seen, mut repeats) = (Vec::new(), HashSet::new(), 0);
         // An empty text is a boundary value, and not an ordinary one.
         for shape in expand((lo.max(1), hi), EXPANSIONS) {
@@ -240,6 +247,7 @@ impl PatternGenerator {
         if shapes.is_empty() {
             shapes.push(extremes.first()?.clone());
         }
+
         let mut counted: Vec<(CharSequence, u64)> = Vec::new();
         let mut total = 0;
         // A pattern with few characters needs longer texts for many rows.
@@ -257,6 +265,7 @@ impl PatternGenerator {
                 counted.push((shape.clone(), total));
             }
         }
+
         Some(Self {
             shapes,
             counted,

@@ -58,6 +58,7 @@ impl SynthPlanner<'_> {
             .iter()
             .map(|field| self.column(contract, field, rows, &[]));
         let mut columns = columns.collect::<Result<Vec<_>>>()?;
+
         let mut is_tied = vec![false; columns.len()];
         for fields in contract
             .rules
@@ -67,6 +68,7 @@ impl SynthPlanner<'_> {
         {
             fields.into_iter().for_each(|at| is_tied[at] = true);
         }
+
         keys::assign(
             self.entry(&contract.name)?,
             contract,
@@ -98,6 +100,7 @@ impl SynthPlanner<'_> {
             .filter(|rule| is_own(fields_in(&rule.sql, contract)))
             .cloned()
             .collect();
+
         let ty = to_arrow(&field.ty);
         let is_target = |reference: &Reference| {
             reference.contract == contract.name && reference.target == field.name
@@ -108,6 +111,7 @@ impl SynthPlanner<'_> {
             .get(&contract.name)
             .and_then(|profile| profile.field(&field.name, self.options.seed));
         let is_exact = rules.is_empty() && field.ty.is_ordered() && learned.is_none();
+
         let mends = rules
             .iter()
             .flat_map(|rule| comparisons(&rule.sql, contract))
@@ -118,6 +122,7 @@ impl SynthPlanner<'_> {
         let is_unique = contract
             .unique_columns()
             .any(|key| *key == [field.name.as_str()]);
+
         let mut column = ColumnGenerator {
             contract: contract.name.clone(),
             name: field.name.clone(),
@@ -139,6 +144,7 @@ impl SynthPlanner<'_> {
             learned,
             ty,
         };
+
         let null = new_null_array(&column.ty, 1);
         column.nullable = column.accepts(&null)? == [true];
         let is_in_key = contract
@@ -148,6 +154,7 @@ impl SynthPlanner<'_> {
             .references
             .iter()
             .filter(|reference| reference.column == field.name);
+
         let mut edges = if let Some(reference) = references.next() {
             column.source = self.reference(contract, reference, rows, is_in_key, path)?;
             column.is_exact = false;
@@ -166,9 +173,11 @@ impl SynthPlanner<'_> {
             column.source = ValueSource::Own(domain);
             edges
         };
+
         // Null comes after the bounds, which are in the first two rows for all fields.
         edges = concat(&[&edges, &null])?;
         column.edges = filter(&edges, &BooleanArray::from(column.accepts(&edges)?))?;
+
         // Other contracts compute the values of a target on their own, so these must not depend on the other fields of a key.
         if is_unique || is_in_key && column.is_pinned {
             column.distinct = Some(DistinctValues::new(&column, rows)?);
@@ -190,6 +199,7 @@ impl SynthPlanner<'_> {
         {
             return Err(problems::circle(self, &path[start..]));
         }
+
         let contract = explicit(&self.entry(&reference.contract)?.binding.contract);
         let field = contract.field(&reference.target);
         let field = field.ok_or_else(|| {
@@ -198,6 +208,7 @@ impl SynthPlanner<'_> {
                 contract.name, reference.target
             ))
         })?;
+
         let given = self.options.rows_of.get(&contract.name).copied();
         let known = if contract.name == from.name {
             Some(
@@ -214,6 +225,7 @@ impl SynthPlanner<'_> {
         } else {
             usual
         };
+
         let path = [path, &[(from.name.as_str(), reference)]].concat();
         let target = self.column(&contract, field, most, &path)?;
         if let Some(distinct) = &target.distinct {
@@ -221,6 +233,7 @@ impl SynthPlanner<'_> {
         } else if is_in_key {
             return Err(problems::target_repeats(self.entry(&from.name)?, reference));
         }
+
         Ok(ValueSource::Reference {
             target: Box::new(target),
             rows: usual.min(most),
@@ -251,6 +264,7 @@ impl SynthPlanner<'_> {
                 .ok()
                 .filter(|value| value.is_valid(0))
         };
+
         if let Some(fact) = facts
             .iter()
             .find(|fact| fact.test == ConstraintOperator::Equal)
@@ -268,12 +282,14 @@ impl SynthPlanner<'_> {
                 )?));
             }
         }
+
         if field.ty.is_ordered() {
             let limits = ordered_limits(contract, at, field, column, &facts, constant)?;
             return NumberDomain::new(field, limits)?
                 .map(|numbers| ValueDomain::Numbers(Box::new(numbers)))
                 .ok_or_else(|| column.stuck(0));
         }
+
         if field.ty != DataType::String {
             let least = facts
                 .iter()
@@ -287,6 +303,7 @@ impl SynthPlanner<'_> {
                 },
             );
         }
+
         let of_pattern = field
             .rules
             .matches
@@ -302,6 +319,7 @@ impl SynthPlanner<'_> {
                 ));
             }
         }
+
         let patterns: Vec<String> = facts
             .into_iter()
             .filter(|fact| fact.test == ConstraintOperator::Matches)
@@ -348,6 +366,7 @@ fn ordered_limits(
             .flatten()
             .fold(limits, |limits, bound| test.narrow(limits, bound));
     }
+
     if let Some(day) = day(&field.ty).filter(|_| facts.iter().any(expires)) {
         let now = constant(&"now()".to_owned()).and_then(|now| to_integers(&now).ok()?.pop()?);
         let end = now
@@ -356,6 +375,7 @@ fn ordered_limits(
         // The rows must still be valid when somebody reads them.
         limits.0 += (end.saturating_sub(limits.0) / 2).clamp(0, day);
     }
+
     Ok(limits)
 }
 
@@ -401,6 +421,7 @@ fn texts(
             .judge
             .accepts(&[Arc::new(StringViewArray::from_iter_values(texts)) as ArrayRef])
     };
+
     let mut best = None;
     for (at, way) in ways.iter().enumerate() {
         let text = |trial: u64| {
@@ -419,6 +440,7 @@ fn texts(
             .into_iter()
             .filter(|valid| *valid)
             .count() as u64;
+
         let (score, enough) = if is_unique {
             (valid * way.count().min(PLENTY), PLENTY * TRIALS / 2)
         } else {
@@ -431,6 +453,7 @@ fn texts(
             break;
         }
     }
+
     let (at, _) = best.ok_or_else(|| column.stuck(0))?;
     // Only a rule gives a text boundaries. Many CSV readers take an empty text for null.
     let is_bounded = field.rules.length.is_some() || field.rules.matches.is_some();
@@ -443,6 +466,7 @@ fn texts(
     found.retain(|text| {
         valid.next() == Some(true) && (!text.is_empty() || column.nullable && !is_unique)
     });
+
     let length = |text: &&String| text.chars().count();
     let mut edges: Vec<String> = found
         .iter()
@@ -455,6 +479,7 @@ fn texts(
     if !is_unique && super::meaning::of(field).is_none() {
         edges.push(AWKWARD.to_owned());
     }
+
     Ok(ValueDomain::Texts(ways.swap_remove(at), edges))
 }
 

@@ -47,6 +47,7 @@ impl RuleRef {
                 .map(|(kind, _)| Self::OfField(kind, field.name.clone()))
                 .collect::<Vec<_>>()
         };
+
         contract
             .fields
             .iter()
@@ -71,6 +72,7 @@ impl RuleRef {
     /// The contract without this rule.
     pub(super) fn removed_from(&self, contract: &Contract) -> Contract {
         let mut contract = contract.clone();
+
         match self {
             Self::Titled(title) => contract.rules.retain(|rule| rule.title != *title),
             Self::OfField("references", name) => contract
@@ -93,6 +95,7 @@ impl RuleRef {
                 }
             }
         }
+
         contract
     }
 
@@ -160,6 +163,7 @@ pub(super) fn contradiction(
     contract
         .keys
         .retain(|key| key.columns.iter().all(|column| fields.contains(column)));
+
     let is_stuck = |contract: &Contract| {
         let groups = planner
             .columns(contract)
@@ -171,6 +175,7 @@ pub(super) fn contradiction(
             Err(GenerationFailure::Stuck { .. })
         )
     };
+
     // Null satisfies nearly every rule, so `@required` would be a part of each answer.
     let (required, others): (Vec<_>, Vec<_>) = RuleRef::all(&contract)
         .into_iter()
@@ -187,6 +192,7 @@ pub(super) fn contradiction(
             needed.push(rule)
         }
     }
+
     let message = contradiction_message(name, fields, &needed);
     let first = needed.first().map_or_else(
         || place(entry, &format!("field/{}", fields.concat())),
@@ -196,6 +202,7 @@ pub(super) fn contradiction(
     for rule in needed.iter().skip(1) {
         diagnostic = diagnostic.with_secondary(rule.place(entry), "and this one");
     }
+
     diagnostic.notes.push(
         "this is the result of a search, and not a proof that the rules contradict each other"
             .to_owned(),
@@ -220,6 +227,7 @@ pub(super) fn contradiction(
             ));
         }
     }
+
     Ok(diagnostic.with_help(contradiction_help(planner, &whole, name, fields, &needed)))
 }
 
@@ -257,6 +265,7 @@ fn contradiction_help(
     };
     let is_key = |field: &String| whole.unique_columns().any(|key| key.contains(field));
     let like = &planner.options.like;
+
     match whole.references.iter().find(is_involved).map(|reference| &reference.contract) {
         Some(target) if like.contains_key(name) && !like.contains_key(target) => {
             format!(
@@ -293,6 +302,7 @@ pub(super) fn too_few(
         ),
         None => format!("field/{}/@unique", key.concat()),
     };
+
     let message = format!(
         "{rows} rows need different values of `{}`, but only {found} were found",
         key.join("`, `")
@@ -302,6 +312,7 @@ pub(super) fn too_few(
     } else {
         "allow more values".to_owned()
     };
+
     problem(Diagnostic::new(&TOO_FEW_VALUES, place(entry, &item), message).with_help(help))
 }
 
@@ -357,6 +368,7 @@ pub(super) fn circle(
         .chain(circle.first())
         .map(|(contract, reference)| format!("`{contract}.{}`", reference.column))
         .collect();
+
     let message = format!("references go in a circle: {}", fields.join(" → "));
     let first = Diagnostic::new(
         &REFERENCE_CIRCLE,

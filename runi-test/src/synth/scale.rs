@@ -36,6 +36,7 @@ pub(crate) fn scale(ty: &DataType) -> Option<IntegerScale> {
             step: 1,
         });
     }
+
     Some(match ty {
         DataType::Decimal { precision, scale } => {
             let ten = |power: u32| 10_i128.checked_pow(power).unwrap_or(i128::MAX);

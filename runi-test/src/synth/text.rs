@@ -48,6 +48,7 @@ impl StringGenerator {
             Some(format) => of_format(format, lengths, locale),
             None => of_meaning(meaning::of(field), lengths, locale),
         };
+
         let own = field
             .rules
             .matches
@@ -58,6 +59,7 @@ impl StringGenerator {
             own.clone()
                 .filter_map(|source| pattern(source, lengths, check)),
         );
+
         if own.clone().nth(1).is_some() {
             // One pattern may have the start, another one the end, and a third one the length.
             let common = own
@@ -79,6 +81,7 @@ impl StringGenerator {
                     .filter_map(|source| pattern(&source, common, check)),
             );
         }
+
         if format == Some("iban") {
             // A pattern such as `CH.*` names only the country.
             let named = COUNTRIES
@@ -90,6 +93,7 @@ impl StringGenerator {
                 }),
             );
         }
+
         if format.is_none() {
             ways.extend(
                 ["[a-z]*", "[A-Z]*", "[0-9]*", "[A-Za-z0-9]*"]
@@ -97,6 +101,7 @@ impl StringGenerator {
                     .filter_map(|source| pattern(source, lengths, None)),
             );
         }
+
         ways
     }
 

@@ -71,6 +71,7 @@ impl Generator<'_> {
         // The rows are filled from the end, because it is not known how many there will be.
         let mut free = self.planner.options.rows;
         let mut lacks_rows = false;
+
         let of_fields = self
             .contract
             .fields
@@ -87,6 +88,7 @@ impl Generator<'_> {
                 unbroken.push(rule);
                 continue;
             };
+
             let rejected = [
                 (free, Duplicates::KeepLast),
                 (free - 1, Duplicates::KeepFirst),
@@ -101,6 +103,7 @@ impl Generator<'_> {
             rows.extend(pair.into_iter().rev());
             free -= 2;
         }
+
         for rule in RuleRef::all(&self.contract).iter().rev() {
             let before = free;
             let broken = seen_in_one_row(rule);
@@ -123,6 +126,7 @@ impl Generator<'_> {
                 unbroken.push(rule.id());
             }
         }
+
         expected.reverse();
         unbroken.reverse();
         Ok(Violations {
@@ -160,6 +164,7 @@ impl Generator<'_> {
         for (at, column) in changed {
             columns[at] = Arc::new(column);
         }
+
         let Some(groups) = if_possible(FieldGroup::all(&contract, &columns, self.planner.clock()))?
         else {
             return Ok(None);
@@ -167,6 +172,7 @@ impl Generator<'_> {
         let Some(batch) = if_possible(assemble(&groups, &self.schema, &[row]))? else {
             return Ok(None);
         };
+
         // A key that is computed in the valid rows, but not in this one, could repeat any of them.
         let is_safe = |at: usize| {
             batch.column(at).is_null(0)
@@ -221,12 +227,14 @@ impl Generator<'_> {
             };
             !other.iter().any(is_copied) || other.iter().any(is_alone)
         };
+
         let Some(first) = self.row((self.contract.clone(), Vec::new()), row, judge, &[])? else {
             return Ok(None);
         };
         let copied: Vec<usize> = (0..self.columns.len())
             .filter(|at| is_copied(&self.columns[*at].name))
             .collect();
+
         // Null is no duplicate, so such a field gets the value that it has left out.
         let mut filled = Vec::new();
         for at in copied.iter().copied().filter(|at| {
@@ -249,6 +257,7 @@ impl Generator<'_> {
             self.row((self.contract.clone(), filled), row, judge, &[])?
         };
         let Some(first) = first else { return Ok(None) };
+
         if self
             .contract
             .unique_columns()
@@ -259,6 +268,7 @@ impl Generator<'_> {
         {
             return Ok(None);
         }
+
         let changed = copied
             .into_iter()
             .map(|at| Ok((at, self.constant(at, Arc::clone(first.column(at)))?)))
@@ -304,6 +314,7 @@ impl Generator<'_> {
                 }
             }
         };
+
         let (column, mut variants) = (&self.columns[at], Vec::new());
         let broken = seen_in_one_row(rule);
         for values in candidates {
@@ -321,6 +332,7 @@ impl Generator<'_> {
                 ));
             }
         }
+
         // Only the two bounds of a rule give values that are sure to differ.
         variants.truncate(if matches!(rule, RuleRef::OfField("range" | "length", _)) {
             2
@@ -333,6 +345,7 @@ impl Generator<'_> {
     /// Lists of values that may break a rule of a field. `without` does not have this rule.
     fn wrong_values(&self, kind: &str, at: usize, without: &Contract) -> Result<Vec<ArrayRef>> {
         let (column, field) = (&self.columns[at], &self.contract.fields[at]);
+
         Ok(match (kind, &column.source) {
             ("required", _) => vec![new_null_array(&column.ty, 1)],
             ("references", _) => {
@@ -409,6 +422,7 @@ impl Generator<'_> {
         } else {
             field.ty.clone()
         };
+
         Ok(ColumnGenerator {
             contract: self.contract.name.clone(),
             name: field.name.clone(),

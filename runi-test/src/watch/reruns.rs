@@ -53,10 +53,12 @@ impl Reruns {
                 self.due.insert(pipeline.slug);
             }
         }
+
         self.features = digests
             .into_iter()
             .map(|(path, digest)| (path.to_owned(), digest))
             .collect();
+
         let (edited, mut slugs) = (std::mem::take(&mut self.edited), BTreeSet::new());
         for (_, scenario) in workspace.scenarios() {
             let mut read = LocationSet::default();
@@ -70,6 +72,7 @@ impl Reruns {
             // A draft has no sources, and nothing to run.
             slugs.extend((!scenario.sources.is_empty()).then_some(scenario.slug.as_str()));
         }
+
         self.scenarios
             .retain(|slug, _| slugs.contains(slug.as_str()));
         self.due
@@ -77,6 +80,7 @@ impl Reruns {
         if self.due.is_empty() {
             return Ok(Vec::new());
         }
+
         let selectors: Vec<String> = self.due.iter().map(|slug| format!("{slug}+")).collect();
         let mut pipelines = workspace
             .runnable(engine, report, &selectors, true)?

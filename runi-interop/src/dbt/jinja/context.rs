@@ -44,6 +44,7 @@ impl Object for JinjaGlobals {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let (name, library) = (key.as_str()?, &self.session.library);
         let named = |what| Some(self.named(what));
+
         match name {
             _ if FUNCTIONS.contains(&name) => named(CallableKind::Function(name.to_owned())),
             "execute" => Some(Value::from(true)),
@@ -167,6 +168,7 @@ impl JinjaGlobals {
         let second = |name: &str| args.get(1).cloned().or_else(|| keyword(name));
         let (library, run) = (&self.session.library, || lock(&self.session.run));
         let read = |name: String| self.read(self.session.by_name.get(&name).copied(), &name);
+
         match (name, args) {
             ("ref", [package, model]) if package.as_str() != Some(library.project.as_str()) => {
                 Err(error(format!(
@@ -314,6 +316,7 @@ impl JinjaGlobals {
                 "the macro `{package}.{name}` is unknown; if a package has it, run `dbt deps`"
             ))
         })?;
+
         let scope = Self {
             session: Arc::clone(&self.session),
             package: package.to_owned(),
@@ -328,6 +331,7 @@ impl JinjaGlobals {
             let returned = lock(&self.session.run).returned.take();
             Ok((returned.map_or(result, Ok), captured.state().fuel_levels()))
         });
+
         result.map_err(|failure| {
             if let Some(line) = failure.line().filter(|_| !found.file.is_empty()) {
                 let location = format!("`{name}`, {}:{}", found.file, found.line + line);

@@ -97,6 +97,7 @@ impl MacroLibrary {
             }
             None => FUNCTIONS.contains(&name),
         };
+
         let macros = self
             .packages
             .get(&self.project)

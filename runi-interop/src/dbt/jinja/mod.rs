@@ -75,6 +75,7 @@ impl JinjaRenderer {
             schemas: Mutex::default(),
             run: Mutex::default(),
         });
+
         let mut environment = Environment::new();
         environment.set_fuel(Some(FUEL));
         // A dbt name that is unknown here must not vanish from the SQL.
@@ -85,6 +86,7 @@ impl JinjaRenderer {
         for filter in ["as_bool", "as_number", "as_text", "as_native"] {
             environment.add_filter(filter, |value: Value| value);
         }
+
         let known = Arc::clone(&session);
         environment.set_loader(move |name| Ok(known.library.template(name)));
         Self {
@@ -123,6 +125,7 @@ impl JinjaRenderer {
             &library::with_mutable_values(template),
             Value::from_object(scope),
         );
+
         let run = std::mem::take(&mut *lock(&self.session.run));
         let rendered = rendered.map_err(|error| {
             let reason = match (error.kind(), error.detail()) {
@@ -152,6 +155,7 @@ impl JinjaRenderer {
                 reason + &inside,
             )
         });
+
         (rendered, run.effects)
     }
 }

@@ -54,6 +54,7 @@ impl ExpressionRewriter<'_, '_> {
         } else {
             ""
         };
+
         Ok(Some(match (name, action, args) {
             ("current_timestamp" | "get_current_timestamp" | "getdate", _, []) => {
                 "now()".to_owned()
@@ -194,6 +195,7 @@ impl ExpressionRewriter<'_, '_> {
             |unit: &str| format!("(date_part('{unit}', {to}) - date_part('{unit}', {from}))");
         let seconds =
             |time: &str| format!("cast(date_part('epoch', date_trunc('{unit}', {time})) as int64)");
+
         Ok(match unit {
             "day" => format!("(cast({end} as date) - cast({start} as date))"),
             "year" => part("year"),
@@ -239,6 +241,7 @@ impl ExpressionRewriter<'_, '_> {
             ("epoch", _) => "epoch",
             (other, _) => unit(other)?,
         };
+
         // The warehouses return 64 bits, so that `year * 1000000` does not overflow.
         Ok(if part == "epoch" {
             format!("date_part('epoch', {value})")

@@ -195,6 +195,7 @@ impl ExpressionRewriter<'_, '_> {
         {
             return column.ty.clone();
         }
+
         self.translator.questions += 1;
         let tables: Vec<String> = self
             .scope
@@ -207,6 +208,7 @@ impl ExpressionRewriter<'_, '_> {
         } else {
             format!(" from {}", tables.join(" cross join "))
         };
+
         let mut views = self.translator.views();
         views.retain(|(view, _)| self.scope.tables.iter().all(|(name, _)| name != view));
         views.extend(self.scope.tables.iter().cloned());
@@ -308,6 +310,7 @@ impl ExpressionRewriter<'_, '_> {
             Expr::Cast { .. } => self.unverified("format"),
             _ => {}
         }
+
         Ok(None)
     }
 
@@ -348,6 +351,7 @@ impl ExpressionRewriter<'_, '_> {
                 .divide(dividend, &operand(right), right)
                 .map(|quotient| format!("({text} || {quotient})"));
         }
+
         match op {
             Op::Divide => return self.divide(left, &operand(right), right),
             Op::DuckIntegerDivide => {
@@ -397,6 +401,7 @@ impl ExpressionRewriter<'_, '_> {
             Op::PGExp => return Some(format!("power(cast({left} as float64), {right})")),
             other => self.unverified(&other.to_string()),
         }
+
         None
     }
 
@@ -407,6 +412,7 @@ impl ExpressionRewriter<'_, '_> {
         // A quotient of decimals has only four digits more than its dividend.
         let exact = format!("cast({dividend} as decimal(38, 12)) / {by}");
         let are_whole = left.is_integer() && right.is_integer();
+
         match self.dialect {
             _ if is_float(&left) || is_float(&right) || left == DataType::Interval => None,
             Dialect::DuckDb => as_float,
@@ -453,6 +459,7 @@ impl ExpressionRewriter<'_, '_> {
         })?;
         let cast = if may_fail { "try_cast" } else { "cast" };
         let mut value = bare(expr);
+
         match &to {
             // Runi cuts the fraction off, and the warehouses round.
             DataType::Int64 => {
@@ -515,6 +522,7 @@ impl ExpressionRewriter<'_, '_> {
             }
             _ => {}
         }
+
         Ok(format!("{cast}({value} as {to})"))
     }
 }

@@ -42,6 +42,7 @@ impl ExpressionRewriter<'_, '_> {
             .iter()
             .find(|(alias, _)| *alias == written)
             .map_or(written.as_str(), |(_, name)| name);
+
         self.translator.place_nulls(&mut function.within_group);
         if let Some(WindowType::WindowSpec(window)) = &mut function.over {
             self.translator.place_nulls(&mut window.order_by);
@@ -52,6 +53,7 @@ impl ExpressionRewriter<'_, '_> {
                 self.remark(name, format!("without a frame, `{name}` stops at the current row; Snowflake reads the whole partition"));
             }
         }
+
         let mut args = Vec::new();
         if let FunctionArguments::List(list) = &mut function.args {
             for clause in &mut list.clauses {
@@ -76,6 +78,7 @@ impl ExpressionRewriter<'_, '_> {
                         separator.to_owned()
                     ))));
             }
+
             for arg in &mut list.args {
                 if let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = arg {
                     name = self.aggregate(name, expr);
@@ -86,6 +89,7 @@ impl ExpressionRewriter<'_, '_> {
                 }
             }
         }
+
         if let Some(sql) = self.scalar(name, &args)? {
             return Ok(Some(sql));
         }
@@ -122,12 +126,14 @@ impl ExpressionRewriter<'_, '_> {
             }
             _ => {}
         }
+
         name
     }
 
     fn scalar(&mut self, name: &str, args: &[Expr]) -> Result<Option<String>, TranslationNote> {
         let passes_null = matches!(self.dialect, Dialect::Snowflake | Dialect::BigQuery);
         let joined = |separator: &str| args.iter().map(operand).collect::<Vec<_>>().join(separator);
+
         Ok(Some(match (name, args) {
             ("iff" | "if", [condition, yes, no]) => {
                 format!("case when {condition} then {yes} else {no} end")

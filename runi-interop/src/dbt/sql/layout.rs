@@ -76,6 +76,7 @@ pub(super) fn tokens(
             _ => {}
         }
     }
+
     Ok(tokens)
 }
 
@@ -117,6 +118,7 @@ fn split<'t>(tokens: impl Iterator<Item = &'t Token>) -> (Vec<String>, Vec<Strin
             }
         }
     }
+
     gaps.push(gap);
     (texts, gaps)
 }
@@ -151,6 +153,7 @@ pub(super) fn arrange(
             .map_err(|error| TranslationNote::new("", error.message))?
             .iter(),
     );
+
     // In a feature, these would begin a tag, a comment or a parameter.
     if let Some(odd) = new
         .iter()
@@ -161,6 +164,7 @@ pub(super) fn arrange(
             format!("Runi's SQL does not have `{odd}`"),
         ));
     }
+
     let (old, gaps) = split(original.iter().map(|token| &token.token));
     let mut moved_to = BTreeMap::new();
     for (tag, before, after) in
@@ -173,6 +177,7 @@ pub(super) fn arrange(
         }
     }
     moved_to.insert(old.len(), new.len());
+
     let mut breaks = BTreeMap::<usize, String>::new();
     for (at, gap) in gaps
         .iter()
@@ -193,11 +198,13 @@ pub(super) fn arrange(
             .or_default()
             .push_str(gap);
     }
+
     let mut sql = String::new();
     for (at, space) in spaces.iter().enumerate() {
         sql += breaks.get(&at).unwrap_or(space);
         sql += new.get(at).map_or("", String::as_str);
     }
+
     let lines: Vec<&str> = sql
         .lines()
         .map(str::trim_end)

@@ -60,12 +60,14 @@ pub(super) fn translate(
     if sql.len() > MAX_BYTES {
         return Err(too_large());
     }
+
     let grammar: &dyn sqlparser::dialect::Dialect = match dialect {
         Dialect::DuckDb => &DuckDbDialect {},
         Dialect::Postgres => &PostgreSqlDialect {},
         Dialect::Snowflake => &SnowflakeDialect {},
         Dialect::BigQuery => &BigQueryDialect {},
     };
+
     let invalid = |error: ParserError| {
         let message = error.to_string().replace("sql parser error: ", "");
         let (message, position) = message.rsplit_once(" at Line: ").unwrap_or((&message, ""));
@@ -85,6 +87,7 @@ pub(super) fn translate(
             ),
         )
     };
+
     let tokens = layout::tokens(sql, grammar, dialect).map_err(invalid)?;
     let mut statements = Parser::new(grammar)
         .with_tokens_with_locations(tokens.clone())
@@ -93,6 +96,7 @@ pub(super) fn translate(
     let [Statement::Query(query)] = statements.as_mut_slice() else {
         return Err(TranslationNote::new("", "it is not a single `select`"));
     };
+
     let mut translator = queries::QueryTranslator::new(dialect, relations, query)?;
     translator.query(query)?;
     let sql = layout::arrange(&tokens, &query.to_string())?;
@@ -104,6 +108,7 @@ pub(super) fn translate(
             format!("a string contains the name of a table, which is now `{RELATIONS}.NAME`");
         translator.remarks.push(TranslationNote::new("'{{", reason));
     }
+
     let schema = columns(&sql, &translator.views()).map_err(|error| {
         let near = match &error.kind {
             SqlErrorKind::UnknownColumn { name, .. }
@@ -124,6 +129,7 @@ pub(super) fn translate(
             format!("Runi's SQL rejects it: {}{help}", error.message),
         )
     })?;
+
     Ok(TranslatedQuery {
         sql,
         schema,

@@ -107,6 +107,7 @@ impl<'t> QueryTranslator<'t> {
                 "Runi's SQL does not have `with recursive`",
             ));
         }
+
         for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             cte.materialized = None;
             let schema = self.table_query(&mut cte.query)?;
@@ -115,6 +116,7 @@ impl<'t> QueryTranslator<'t> {
                 renamed(schema, Some(&cte.alias)),
             ));
         }
+
         let scope = self.body(&mut query.body)?;
         if let Some(order) = &mut query.order_by {
             self.rewrite(order, &scope)?;
@@ -123,6 +125,7 @@ impl<'t> QueryTranslator<'t> {
             }
         }
         self.rewrite(&mut query.limit_clause, &RewriteScope::default())?;
+
         self.visible.truncate(outer);
         Ok(())
     }
@@ -151,6 +154,7 @@ impl<'t> QueryTranslator<'t> {
         for tables in &mut select.from {
             self.tables(tables, &mut scope)?;
         }
+
         for item in &mut select.projection {
             let before = match item {
                 SelectItem::UnnamedExpr(Expr::Identifier(name)) => Some(name.clone()),
@@ -175,6 +179,7 @@ impl<'t> QueryTranslator<'t> {
                 _ => {}
             }
         }
+
         self.rewrite(&mut select.selection, &scope)?;
         // Runi finds the aliases in the other clauses by itself.
         let aliases = std::mem::take(&mut scope.aliases);
@@ -188,6 +193,7 @@ impl<'t> QueryTranslator<'t> {
                 self.place_nulls(&mut window.order_by);
             }
         }
+
         // If a column and an alias have the same name, only BigQuery groups by the alias.
         if let (Dialect::BigQuery, GroupByExpr::Expressions(keys, _)) =
             (self.dialect, &mut select.group_by)
@@ -200,6 +206,7 @@ impl<'t> QueryTranslator<'t> {
                 }
             }
         }
+
         Ok(scope)
     }
 
@@ -276,6 +283,7 @@ impl<'t> QueryTranslator<'t> {
                 ));
             }
         };
+
         match schema {
             Some(schema) => scope.tables.push((name, schema)),
             None => scope.is_incomplete = true,
@@ -300,6 +308,7 @@ impl<'t> QueryTranslator<'t> {
         {
             return Ok(found.clone());
         }
+
         let id = match parts.as_slice() {
             [schema, id] if schema == RELATIONS => id,
             _ => {
@@ -313,6 +322,7 @@ impl<'t> QueryTranslator<'t> {
             .relations
             .get(id)
             .ok_or_else(|| TranslationNote::new("this", "it reads its own table"))?;
+
         let mut view = id.clone();
         while !is_plain(&view)
             || self.taken.contains(&view)
@@ -329,6 +339,7 @@ impl<'t> QueryTranslator<'t> {
                 at: None,
             });
         }
+
         *name = ObjectName::from(vec![Ident::new(&view)]);
         self.inputs.insert(id.clone(), view.clone());
         Ok((view, Some(schema.clone())))

@@ -19,6 +19,7 @@ pub(in crate::dbt) fn data_type(written: &str, dialect: Dialect) -> Option<DataT
         .split(',')
         .filter_map(|number| number.trim().parse().ok())
         .collect();
+
     Some(match format!("{}{after}", name.trim()).as_str() {
         "boolean" | "bool" => DataType::Boolean,
         "tinyint" | "smallint" | "int" | "integer" | "bigint" | "hugeint" | "int2" | "int4"

@@ -140,6 +140,7 @@ impl TableDdl<'_> {
                 }
             }
         }
+
         let doc = &self.contract.doc;
         let options = match self.dialect {
             _ if doc.is_empty() => String::new(),
@@ -155,11 +156,13 @@ impl TableDdl<'_> {
                 let _ = writeln!(text, "-- {line}");
             }
         }
+
         let _ = writeln!(
             text,
             "CREATE TABLE {table} (\n  {}\n){options};",
             lines.join(",\n  ")
         );
+
         if matches!(
             self.dialect,
             DdlDialect::Generic | DdlDialect::Postgres | DdlDialect::DuckDb
@@ -191,6 +194,7 @@ impl TableDdl<'_> {
             references,
             ..
         } = self.contract;
+
         let keys = keys.iter().map(|key| {
             self.key(key).ok_or_else(|| {
                 UnsupportedConstraint(format!(
@@ -200,6 +204,7 @@ impl TableDdl<'_> {
                 ))
             })
         });
+
         let rules = rules.iter().map(|rule| {
             let check = self.check(&rule.sql).ok_or_else(|| {
                 UnsupportedConstraint(format!("@rule \"{}\": {}", rule.title, rule.sql))
@@ -212,6 +217,7 @@ impl TableDdl<'_> {
             };
             Ok(format!("{title}{check}"))
         });
+
         let references = references.iter().map(|reference| {
             if !self.can_reference(reference) {
                 return Err(UnsupportedConstraint(format!(
@@ -229,6 +235,7 @@ impl TableDdl<'_> {
                 self.not_enforced()
             ))
         });
+
         keys.chain(rules).chain(references).collect()
     }
 
@@ -245,6 +252,7 @@ impl TableDdl<'_> {
         let type_with_length = max_length
             .filter(|max_length| *max_length > 0)
             .and_then(|max_length| types::sized_text(max_length, self.dialect));
+
         let is_key = self
             .contract
             .keys
@@ -270,6 +278,7 @@ impl TableDdl<'_> {
         // MySQL accepts the default of such a column only as an expression.
         let unbounded = self.dialect == DdlDialect::MySql
             && matches!(ty.as_str(), "LONGTEXT" | "LONGBLOB" | "JSON");
+
         let mut line = format!("{column} {ty}");
         if field.is_required() {
             line.push_str(" NOT NULL");
@@ -290,6 +299,7 @@ impl TableDdl<'_> {
         {
             line.push_str(" UNIQUE");
         }
+
         if self.dialect.has_checks() {
             if let (DataType::Enum(values), false) = (
                 &field.ty,
@@ -318,6 +328,7 @@ impl TableDdl<'_> {
                 ));
             }
         }
+
         if !field.description.is_empty() {
             let text = self.literal(&field.description);
             match self.dialect {
@@ -330,6 +341,7 @@ impl TableDdl<'_> {
                 _ => {}
             }
         }
+
         line
     }
 
@@ -417,6 +429,7 @@ impl TableDdl<'_> {
                 Some(self.literal(bound))
             }
         };
+
         let (more, less) = if range.exclusive {
             (">", "<")
         } else {
@@ -432,6 +445,7 @@ impl TableDdl<'_> {
             .as_ref()
             .and_then(literal)
             .map(|bound| format!("{subject} {less} {bound}"));
+
         let parts: Vec<String> = min.into_iter().chain(max).collect();
         if parts.is_empty() {
             String::new()

@@ -11,6 +11,7 @@ pub(super) fn of(ty: &DataType, dialect: DdlDialect) -> String {
     if dialect == BigQuery {
         return bigquery(ty);
     }
+
     match ty {
         DataType::Boolean => word("BOOLEAN"),
         DataType::Int8 => word(match dialect {
@@ -149,6 +150,7 @@ fn timestamp(unit: TimeUnit, zoned: bool, dialect: DdlDialect) -> String {
         TimeUnit::Microsecond => 6,
         TimeUnit::Nanosecond => 9,
     };
+
     match (dialect, zoned) {
         (DdlDialect::Postgres, false) if digits == 6 => "TIMESTAMP".to_owned(),
         (DdlDialect::Postgres, true) if digits == 6 => "TIMESTAMPTZ".to_owned(),

@@ -34,6 +34,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let schema = protocol_types(schema);
     Schema::parse(&schema)
         .map_err(|error| ImportError::unreadable(FORMAT, error.to_string(), None))?;
+
     let mut reader = AvroReader::default();
     reader.define(&schema, "");
     let branches = if let Value::Array(branches) = &schema {
@@ -41,6 +42,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     } else {
         std::slice::from_ref(&schema)
     };
+
     let mut contracts = Vec::new();
     for record in branches
         .iter()
@@ -55,6 +57,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             "the schema has no record at the top level, and only records can become contracts",
         ));
     }
+
     select_contracts(
         FORMAT,
         Imported {
@@ -73,6 +76,7 @@ fn protocol_types(schema: Value) -> Value {
         .filter(|object| object.contains_key("protocol"))
         .and_then(|object| object.get("types")?.as_array());
     let Some(types) = types else { return schema };
+
     let space = schema
         .get("namespace")
         .and_then(Value::as_str)
@@ -92,6 +96,7 @@ fn protocol_types(schema: Value) -> Value {
         }
         ty
     };
+
     Value::Array(types.iter().cloned().map(named).collect())
 }
 
@@ -156,6 +161,7 @@ impl<'v> AvroReader<'v> {
                 if let Some((name, space)) = name {
                     self.named.entry(name).or_insert((object, space));
                 }
+
                 for key in ["type", "items", "values"] {
                     object
                         .get(key)
@@ -190,6 +196,7 @@ impl<'v> AvroReader<'v> {
             self.add_loss(&full, format!("the namespace `{space}` is dropped"));
         }
         contract.doc = crate::text::prose(text(record, "doc").unwrap_or_default());
+
         self.open.push(full.clone());
         let mut names = UniqueNames::default();
         for field in record
@@ -211,6 +218,7 @@ impl<'v> AvroReader<'v> {
             contract.fields.push(field);
         }
         self.open.pop();
+
         let (used, free): (Vec<Renamed>, Vec<Renamed>) = std::mem::take(&mut contract.renamed)
             .into_iter()
             .partition(|renamed| {
@@ -226,6 +234,7 @@ impl<'v> AvroReader<'v> {
                 format!("the alias `{from}` is dropped: another field has this name"),
             );
         }
+
         for (key, value) in record {
             match key.as_str() {
                 "type" | "name" | "namespace" | "doc" | "fields" => {}
@@ -242,6 +251,7 @@ impl<'v> AvroReader<'v> {
                 },
             }
         }
+
         Ok(contract)
     }
 
@@ -261,6 +271,7 @@ impl<'v> AvroReader<'v> {
         }
         field.rules.format = field_type.format.map(|format| (format.to_owned(), None));
         field.description = crate::text::one_line(text(object, "doc").unwrap_or_default());
+
         match object.get("default") {
             None | Some(Value::Null) => {}
             Some(value) => match defaults::to_sql(value, &field.ty) {
@@ -274,6 +285,7 @@ impl<'v> AvroReader<'v> {
                 ),
             },
         }
+
         let aliases = object
             .get("aliases")
             .and_then(Value::as_array)
@@ -281,6 +293,7 @@ impl<'v> AvroReader<'v> {
             .flatten()
             .filter_map(Value::as_str);
         let aliases: Vec<String> = aliases.map(str::to_owned).collect();
+
         for (key, value) in object {
             match key.as_str() {
                 "name" | "type" | "doc" | "default" | "aliases" => {}
@@ -303,6 +316,7 @@ impl<'v> AvroReader<'v> {
                 },
             }
         }
+
         Ok((field, aliases))
     }
 }

@@ -26,6 +26,7 @@ impl<'v> AvroReader<'v> {
                 "types are nested more than 100 levels deep",
             ));
         }
+
         self.depth += 1;
         let field_type = match schema {
             Value::String(name) => self.named_type(name, space, at),
@@ -49,6 +50,7 @@ impl<'v> AvroReader<'v> {
             self.add_loss(at, "the type `null` is read as a nullable `string`");
             return Ok(FieldType::nullable(DataType::String));
         }
+
         let inside = format!("{space}.{name}");
         let full = if !name.contains('.') && self.named.contains_key(&inside) {
             inside
@@ -62,6 +64,7 @@ impl<'v> AvroReader<'v> {
                 None,
             ));
         };
+
         self.complex_type(
             object,
             text(object, "type").unwrap_or_default(),
@@ -82,6 +85,7 @@ impl<'v> AvroReader<'v> {
         };
         let nullable = branches.iter().any(null);
         let mut others = branches.iter().filter(|branch| !null(branch));
+
         match (others.next(), others.count()) {
             (Some(one), 0) => {
                 let field_type = self.field_type(one, space, at)?;
@@ -123,6 +127,7 @@ impl<'v> AvroReader<'v> {
                 format!("the unknown logical type `{logical}` of `{kind}` is ignored"),
             );
         }
+
         let ty = match kind {
             "record" | "error" => return self.record(object, space, at),
             "enum" => {
@@ -184,6 +189,7 @@ impl<'v> AvroReader<'v> {
                 return Ok(field_type);
             }
         };
+
         Ok(FieldType::required(ty))
     }
 
@@ -227,6 +233,7 @@ impl<'v> AvroReader<'v> {
             );
             return Ok(FieldType::required(DataType::String));
         }
+
         self.report_unknown_attributes(object, &["fields"], at);
         self.open.push(full);
         let mut parts = Vec::new();
@@ -255,6 +262,7 @@ impl<'v> AvroReader<'v> {
             parts.push((name.to_owned(), field_type.ty));
         }
         self.open.pop();
+
         if parts.is_empty() {
             self.add_loss(at, "a record without fields is read as `string`");
             return Ok(FieldType::required(DataType::String));
@@ -274,6 +282,7 @@ impl<'v> AvroReader<'v> {
             zone: zone.map(str::to_owned),
         };
         let utc = Some("UTC");
+
         let ty = match (kind, logical) {
             ("int", "date") => DataType::Date,
             ("int", "time-millis") => {
@@ -323,6 +332,7 @@ impl<'v> AvroReader<'v> {
             }
             _ => return None,
         };
+
         Some(FieldType::required(ty))
     }
 }

@@ -81,6 +81,7 @@ pub(super) fn parse_field(
             }
         })
         .collect();
+
     let mut pieces = Vec::new();
     for CodeAnnotation { meaning, range } in annotations {
         let tag = match meaning {
@@ -100,6 +101,7 @@ pub(super) fn parse_field(
         }
     }
     text.push('\n');
+
     let read = parse_contract(path, &text, &pieces, problems)
         .and_then(|contract| contract.fields.into_iter().next());
     let mut field = read.unwrap_or_else(|| Field::new(column, DataType::String));
@@ -158,6 +160,7 @@ pub(super) fn parse_type(
     let text = format!("Contract: C\n  f {words}\n");
     let field = parse_contract(path, &text, &[(0, range)], problems)
         .and_then(|contract| contract.fields.into_iter().next());
+
     match field {
         Some(field) if problems.len() == before && field == Field::new("f", field.ty.clone()) => {
             field.ty

@@ -93,6 +93,7 @@ pub(super) fn convert_conditions(
         }
         kept.push(annotation);
     }
+
     *annotations = kept;
     merge_bounds(path, name, ty, bounds, annotations, problems);
 }
@@ -140,6 +141,7 @@ fn merge_bounds(
     let is_length = ty.is_textual();
     let bound_type = if is_length { &DataType::UInt64 } else { ty };
     let (mut min, mut max): (Option<AnnotatedLimit>, Option<AnnotatedLimit>) = (None, None);
+
     for (bound, origin) in bounds {
         let AnnotationBound {
             kind,
@@ -169,6 +171,7 @@ fn merge_bounds(
             ));
             continue;
         }
+
         if exclusive
             && bound_type.is_integer()
             && let Ok(number) = value.parse::<i128>()
@@ -179,6 +182,7 @@ fn merge_bounds(
                 .saturating_add(if lower { 1 } else { -1 })
                 .to_string();
         }
+
         let side = if lower { &mut min } else { &mut max };
         match side {
             None => *side = Some((value, exclusive, origin)),
@@ -192,6 +196,7 @@ fn merge_bounds(
             }
         }
     }
+
     add_limits(name, ty, min, max, annotations);
 }
 
@@ -210,6 +215,7 @@ fn add_limits(
     else {
         return;
     };
+
     // `exclusive` applies to both bounds. If only one of them is exclusive, it becomes a rule.
     if let (Some((_, low, _)), Some((_, high, _))) = (&min, &max)
         && low != high
@@ -227,6 +233,7 @@ fn add_limits(
             });
         }
     }
+
     let mut args = Vec::new();
     args.extend(
         min.as_ref()

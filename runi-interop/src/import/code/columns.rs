@@ -69,6 +69,7 @@ impl<'a> TypeResolver<'a> {
             )),
             None => self.resolve_type(at, member, &member.source_type, stack, *depth)?,
         };
+
         annotations.extend(resolved.meanings.drain(..).map(|meaning| CodeAnnotation {
             meaning,
             range: member.range,
@@ -80,6 +81,7 @@ impl<'a> TypeResolver<'a> {
             &mut annotations,
             &mut self.problems,
         );
+
         let mut field = annotations::parse_field(
             self.path,
             &member.column,
@@ -87,6 +89,7 @@ impl<'a> TypeResolver<'a> {
             &annotations,
             &mut self.problems,
         );
+
         let mut required = !(*optional || resolved.optional);
         field.description = write::words(&member.doc);
         for CodeAnnotation { meaning, range } in &annotations {
@@ -100,6 +103,7 @@ impl<'a> TypeResolver<'a> {
         if required && field.rules.required.is_none() {
             field.rules.required = Some(None);
         }
+
         merge_sensitivity(&mut field.sensitivity, &resolved.nested_sensitivity);
         Some(AnnotatedColumn {
             field,
@@ -120,6 +124,7 @@ impl<'a> TypeResolver<'a> {
             self.too_large = true;
             return None;
         }
+
         let mut inner = |this: &mut Self, source_type: &'a SourceType| {
             this.resolve_type(at, member, source_type, stack, depth + 1)
         };
@@ -192,6 +197,7 @@ impl<'a> TypeResolver<'a> {
             );
             return Some(ResolvedType::of(DataType::String));
         };
+
         Some(match &decl.kind {
             DeclKind::Enum(values) => ResolvedType::of(DataType::Enum(values.clone())),
             DeclKind::Other(what) => {
@@ -250,6 +256,7 @@ impl<'a> TypeResolver<'a> {
     ) -> Option<ResolvedType> {
         let mut found = Vec::new();
         self.collect_members(at, members, false, depth + 1, stack, &mut found);
+
         let mut resolved = ResolvedType::of(DataType::Unknown);
         let mut parts = Vec::new();
         for mut candidate in self.resolve_name_conflicts(found) {
@@ -264,6 +271,7 @@ impl<'a> TypeResolver<'a> {
             };
             merge_sensitivity(&mut resolved.nested_sensitivity, &field.sensitivity);
             resolved.has_required_parts |= has_required_parts || field.is_required();
+
             let mut lost: Vec<String> = lost_tags(&field)
                 .into_iter()
                 .map(|word| format!("`{word}`").replace("`the description`", "the description"))
@@ -286,6 +294,7 @@ impl<'a> TypeResolver<'a> {
             }
             parts.push((field.name, field.ty));
         }
+
         if parts.is_empty() {
             self.add_loss(
                 at,
@@ -321,6 +330,7 @@ fn lost_tags(field: &Field) -> Vec<&'static str> {
         enumeration,
         conversion,
     } = rules;
+
     let tags = [
         ("@unique", unique.is_some()),
         ("@range", range.is_some()),
@@ -335,6 +345,7 @@ fn lost_tags(field: &Field) -> Vec<&'static str> {
         ("@deprecated", deprecated.is_some()),
         ("the description", !description.is_empty()),
     ];
+
     tags.into_iter()
         .filter(|(_, set)| *set)
         .map(|(word, _)| word)

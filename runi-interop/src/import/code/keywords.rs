@@ -93,6 +93,7 @@ pub(in crate::import) fn field_keyword(
             .map(|roles| AnnotationKind::Tag(format!("@access({roles})"))),
         _ => None,
     };
+
     meaning.unwrap_or_else(|| AnnotationKind::Tag(as_tag(word, value)))
 }
 

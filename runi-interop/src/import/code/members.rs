@@ -34,6 +34,7 @@ impl<'a> TypeResolver<'a> {
                 self.too_large = true;
                 return;
             }
+
             let here = format!("{at}.{}", member.name);
             if !member.flatten {
                 out.push(CandidateMember {
@@ -44,6 +45,7 @@ impl<'a> TypeResolver<'a> {
                 });
                 continue;
             }
+
             let (source_type, missing) = self.resolve_alias(&member.source_type);
             let optional = optional || missing || member.optional;
             match source_type {
@@ -143,6 +145,7 @@ impl<'a> TypeResolver<'a> {
             ));
             return false;
         }
+
         if stack.len() > MAX_DEPTH {
             self.too_large = true;
             return false;
@@ -170,6 +173,7 @@ impl<'a> TypeResolver<'a> {
                 entry.2 += 1;
             }
         }
+
         let mut kept = Vec::new();
         for candidate in candidates {
             let Some((depth, named, count)) = best.get(candidate.member.column.as_str()).copied()
@@ -189,6 +193,7 @@ impl<'a> TypeResolver<'a> {
                 self.add_loss(&candidate.at, candidate.member.range, message);
             }
         }
+
         kept
     }
 }

@@ -29,6 +29,7 @@ pub(in crate::import) fn resolve(
     for decl in &decls {
         names.entry(&decl.name).or_insert(decl);
     }
+
     let mut resolver = TypeResolver {
         names,
         inline: &inline,
@@ -39,6 +40,7 @@ pub(in crate::import) fn resolve(
         parts: 0,
         too_large: false,
     };
+
     let chosen = resolver.select_types(&decls, input.options);
     if chosen.is_empty() && resolver.problems.is_empty() {
         return Err(ImportError::nothing(
@@ -46,6 +48,7 @@ pub(in crate::import) fn resolve(
             "the source has no struct that can become a contract",
         ));
     }
+
     let contracts: Vec<Contract> = chosen
         .into_iter()
         .map(|decl| resolver.contract(decl))
@@ -56,6 +59,7 @@ pub(in crate::import) fn resolve(
         );
         return Err(ImportError::too_large(format, message));
     }
+
     let TypeResolver {
         mut losses,
         problems: mut diagnostics,
@@ -66,6 +70,7 @@ pub(in crate::import) fn resolve(
         diagnostics.dedup();
         return Err(ImportError::Source { diagnostics });
     }
+
     losses.sort_by(|a, b| (a.line, a).cmp(&(b.line, b)));
     losses.dedup();
     Ok(Imported {
@@ -105,10 +110,12 @@ impl<'a> TypeResolver<'a> {
         let DeclKind::Struct(members) = &decl.kind else {
             return Contract::new(&decl.name);
         };
+
         let mut stack = vec![decl.name.as_str()];
         let mut found = Vec::new();
         self.collect_members(&decl.name, members, false, 0, &mut stack, &mut found);
         let candidates = self.resolve_name_conflicts(found);
+
         let mut contract_tags: Vec<CodeAnnotation> = decl.annotations.clone();
         let mut fields = Vec::new();
         let mut key_columns = Vec::new();
@@ -129,6 +136,7 @@ impl<'a> TypeResolver<'a> {
                     "contracts cannot require nested fields; all of them can be null",
                 );
             }
+
             let tags = annotations
                 .iter()
                 .filter_map(|annotation| match &annotation.meaning {
@@ -152,6 +160,7 @@ impl<'a> TypeResolver<'a> {
             );
             fields.push(field);
         }
+
         let before = self.problems.len();
         let mut contract = annotations::parse_contract_tags(
             self.path,
@@ -166,6 +175,7 @@ impl<'a> TypeResolver<'a> {
         if !key_columns.is_empty() && !contract.keys.iter().any(|key| key.primary) {
             contract.keys.insert(0, key(key_columns, true));
         }
+
         if self.problems.len() == before {
             self.check(decl, &contract, &contract_tags, &origins);
         }
@@ -188,6 +198,7 @@ impl<'a> TypeResolver<'a> {
         {
             return;
         }
+
         let errors = match check::find_errors(contract) {
             Ok(errors) => errors,
             Err(error) => {
@@ -204,6 +215,7 @@ impl<'a> TypeResolver<'a> {
                 return;
             }
         };
+
         for (item, problem) in errors {
             let mut steps = item.as_deref().unwrap_or_default().split('/').skip(1);
             let range = match (steps.next(), steps.next(), steps.next()) {

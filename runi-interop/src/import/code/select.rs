@@ -19,6 +19,7 @@ impl<'a> TypeResolver<'a> {
             .iter()
             .filter(|decl| !decl.is_from_other_file && matches!(decl.kind, DeclKind::Struct(_)))
             .collect();
+
         if !types.is_empty() {
             let known: Vec<&str> = own.iter().map(|decl| decl.name.as_str()).collect();
             for name in types.iter().filter(|name| !known.contains(&name.as_str())) {
@@ -30,6 +31,7 @@ impl<'a> TypeResolver<'a> {
                 .filter_map(|name| own.iter().find(|decl| decl.name == *name).copied())
                 .collect();
         }
+
         let mut used: BTreeSet<&str> = BTreeSet::new();
         for decl in decls {
             used.extend(
@@ -38,6 +40,7 @@ impl<'a> TypeResolver<'a> {
                     .filter(|name| *name != decl.name),
             );
         }
+
         let known = |decl: &TypeDecl| {
             options
                 .known
@@ -48,6 +51,7 @@ impl<'a> TypeResolver<'a> {
             .filter(|decl| known(decl) || !used.contains(decl.name.as_str()))
             .copied()
             .collect();
+
         // Types that only use each other are still missing: add the first type of each such group.
         let mut reached: BTreeSet<&str> = BTreeSet::new();
         chosen
@@ -59,6 +63,7 @@ impl<'a> TypeResolver<'a> {
                 self.collect_reachable(&decl.name, &mut reached);
             }
         }
+
         chosen
     }
 
@@ -81,6 +86,7 @@ impl<'a> TypeResolver<'a> {
             DeclKind::Alias(source_type) => vec![source_type],
             DeclKind::Enum(_) | DeclKind::Other(_) => Vec::new(),
         };
+
         // In `a, b struct { … }`, several fields share one anonymous type. Each level of this would double the work.
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         while let Some(source_type) = todo.pop() {
@@ -105,6 +111,7 @@ impl<'a> TypeResolver<'a> {
                 | SourceType::Unsupported(_) => {}
             }
         }
+
         found
     }
 }

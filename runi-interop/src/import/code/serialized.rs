@@ -22,6 +22,7 @@ pub(in crate::import) fn replace_serialized_type(
     let Some(decl) = source.decls.iter_mut().find(|decl| decl.name == name) else {
         return;
     };
+
     if is_used || !matches!(decl.kind, DeclKind::Struct(_)) {
         decl.kind = DeclKind::Alias(replacement);
     } else if !decl.is_from_other_file {

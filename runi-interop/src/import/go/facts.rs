@@ -55,6 +55,7 @@ impl GoFileFacts {
             .iter()
             .map(|name| (name.clone(), text(name)))
             .collect();
+
         // A struct has the marshal method of the type that it embeds, unless there are several.
         loop {
             let is_marshaled = |ty: &&SourceType| is_marshaled(ty, &replacements);
@@ -72,6 +73,7 @@ impl GoFileFacts {
                             .clone(),
                     ))
                 });
+
             let Some((name, ty)) = promoted else {
                 return replacements;
             };

@@ -42,6 +42,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             diagnostics: vec![Diagnostic::new(&FOREIGN_UNREADABLE, place, message)],
         });
     }
+
     let lines = LineEnds::new(text);
     let mut reader = GoReader::new(text, input.name);
     reader.read_file(tree.root_node());
@@ -50,6 +51,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
         mut facts,
         ..
     } = reader;
+
     package::add_other_files(
         &mut source,
         &mut facts,
@@ -167,6 +169,7 @@ impl<'t> GoReader<'t> {
         ) else {
             return;
         };
+
         let kind = if spec.child_by_field_name("type_parameters").is_some() {
             DeclKind::Other("a generic type")
         } else {
@@ -185,6 +188,7 @@ impl<'t> GoReader<'t> {
                 _ => DeclKind::Alias(self.source_type(ty)),
             }
         };
+
         let (range, name) = (Self::range_of(name), self.text_of(name).to_owned());
         let (names, annotations): (Vec<CodeAnnotation>, Vec<CodeAnnotation>) = annotations
             .into_iter()
@@ -196,6 +200,7 @@ impl<'t> GoReader<'t> {
                 None
             }
         });
+
         self.source.decls.push(TypeDecl {
             name,
             contract,
@@ -217,6 +222,7 @@ impl<'t> GoReader<'t> {
             let Some(values) = spec.child_by_field_name("value") else {
                 continue;
             };
+
             let mut inner = values.walk();
             for value in values.named_children(&mut inner) {
                 let (ty, literal) = match (spec.child_by_field_name("type"), value.kind()) {
@@ -245,6 +251,7 @@ impl<'t> GoReader<'t> {
                 else {
                     continue;
                 };
+
                 let values = self
                     .facts
                     .constants
@@ -310,6 +317,7 @@ impl<'t> GoReader<'t> {
                 }
             }
         }
+
         self.depth -= 1;
         members
     }
@@ -333,6 +341,7 @@ impl<'t> GoReader<'t> {
             };
             names.push(named.child_by_field_name("name").unwrap_or(named));
         }
+
         let mut source_type = self.source_type(ty);
         let mut pointer = field.walk();
         if embedded
@@ -346,6 +355,7 @@ impl<'t> GoReader<'t> {
         if embedded && self.depth == 1 {
             self.embedded_types.push(source_type.clone());
         }
+
         let tag = field.child_by_field_name("tag");
         for name in names {
             let (range, word) = (Self::range_of(name), self.text_of(name));
@@ -353,6 +363,7 @@ impl<'t> GoReader<'t> {
             if !embedded && !word.starts_with(char::is_uppercase) {
                 continue;
             }
+
             let mut member = StructMember {
                 column: word.to_owned(),
                 renamed: false,
@@ -406,6 +417,7 @@ impl<'t> DocComments<'t> {
         if node.start_position().row > self.next {
             return Default::default();
         }
+
         let (mut doc, mut annotations) = (Vec::new(), Vec::new());
         for (text, start) in &self.lines {
             if let Some(directive) = text.strip_prefix("//runi:") {
@@ -431,6 +443,7 @@ impl<'t> DocComments<'t> {
                 doc.push(comment_text(text));
             }
         }
+
         (doc.join("\n"), annotations)
     }
 }

@@ -22,6 +22,7 @@ pub(super) fn add_other_files(
     let Some(path) = input.path else { return };
     let known: Vec<String> = source.decls.iter().map(|decl| decl.name.clone()).collect();
     let mut known_structs = source.inline.len();
+
     for file in other_files(path) {
         let Ok(text) = fs::read_to_string(&file) else {
             continue;
@@ -30,6 +31,7 @@ pub(super) fn add_other_files(
         if tree.root_node().has_error() || package_name(tree.root_node(), &text) != package {
             continue;
         }
+
         let name = name_in_same_directory(input.name, &file);
         let mut reader = GoReader::new(&text, &name);
         // The indexes of anonymous structs continue across files.
@@ -40,6 +42,7 @@ pub(super) fn add_other_files(
             facts: other_facts,
             ..
         } = reader;
+
         facts.merge(other_facts);
         // Their ranges belong to another file, so messages must not use them.
         other
@@ -51,6 +54,7 @@ pub(super) fn add_other_files(
         known_structs = other.inline.len();
         source.inline = other.inline;
         source.problems.extend(other.problems);
+
         for mut decl in other
             .decls
             .into_iter()
@@ -97,6 +101,7 @@ fn other_files(path: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(parent) else {
         return Vec::new();
     };
+
     let mut files: Vec<PathBuf> = entries
         .flatten()
         .filter(|entry| {
@@ -111,6 +116,7 @@ fn other_files(path: &Path) -> Vec<PathBuf> {
                 .is_some_and(|name| name.ends_with(".go") && !name.ends_with("_test.go"))
         })
         .collect();
+
     files.sort();
     files.truncate(MAX_FILES);
     files

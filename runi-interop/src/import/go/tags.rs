@@ -53,9 +53,11 @@ pub(super) fn read(
             return true;
         }
     };
+
     if !read_column_name(&pairs, member) {
         return false;
     }
+
     for pair in &pairs {
         if pair.key == "runi" && !read_runi_keywords(pair, member) {
             return false;
@@ -98,6 +100,7 @@ pub(super) fn read(
             _ => {}
         }
     }
+
     // A pointer to a pointer is still one optional value.
     if let SourceType::Optional(inner) = &member.source_type
         && matches!(**inner, SourceType::Optional(_))
@@ -123,6 +126,7 @@ fn read_column_name(pairs: &[StructTag], member: &mut StructMember) -> bool {
             // An embedded struct with a name is an ordinary field.
             member.flatten = false;
         }
+
         if key != "json" {
             continue;
         }
@@ -138,6 +142,7 @@ fn read_column_name(pairs: &[StructTag], member: &mut StructMember) -> bool {
             }
         }
     }
+
     true
 }
 
@@ -186,6 +191,7 @@ fn parse_pairs(literal: &str, start: usize) -> Result<Vec<StructTag>, TextRange>
     let whole = code::range(start, start + literal.len());
     let text = string_value(literal).ok_or(whole)?;
     let exact = literal.starts_with('`');
+
     let mut found = Vec::new();
     let mut at = 0;
     loop {
@@ -196,6 +202,7 @@ fn parse_pairs(literal: &str, start: usize) -> Result<Vec<StructTag>, TextRange>
         if rest.is_empty() {
             return Ok(found);
         }
+
         let here = if exact {
             code::range(start + 1 + at, start + 1 + text.len())
         } else {
@@ -210,6 +217,7 @@ fn parse_pairs(literal: &str, start: usize) -> Result<Vec<StructTag>, TextRange>
         let end = closing_quote(quoted).ok_or(here)?;
         let quoted = quoted.get(..=end).unwrap_or_default();
         let value = string_value(quoted).ok_or(here)?;
+
         let first = start + 1 + at + colon + 2;
         let range = if exact {
             code::range(first, first + quoted.len() - 2)
@@ -223,6 +231,7 @@ fn parse_pairs(literal: &str, start: usize) -> Result<Vec<StructTag>, TextRange>
             range,
             start: plain.then_some(first),
         });
+
         at += colon + 1 + end + 1;
     }
 }
@@ -245,6 +254,7 @@ pub(super) fn string_value(literal: &str) -> Option<String> {
     if let Some(raw) = literal.strip_prefix('`') {
         return raw.strip_suffix('`').map(|raw| raw.replace('\r', ""));
     }
+
     let inner = literal.strip_prefix('"')?.strip_suffix('"')?;
     let mut out = Vec::with_capacity(inner.len());
     let mut chars = inner.chars();
@@ -253,6 +263,7 @@ pub(super) fn string_value(literal: &str) -> Option<String> {
             out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
             continue;
         }
+
         let digits = |chars: &mut std::str::Chars<'_>, count: usize| {
             let digits: String = chars.by_ref().take(count).collect();
             (digits.len() == count)
@@ -285,6 +296,7 @@ pub(super) fn string_value(literal: &str) -> Option<String> {
         };
         out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
     }
+
     String::from_utf8(out).ok()
 }
 
@@ -319,6 +331,7 @@ mod tests {
             .iter()
             .map(|pair| (pair.key.as_str(), pair.value.as_str()))
             .collect();
+
         assert_eq!(
             shown,
             [
@@ -327,6 +340,7 @@ mod tests {
                 ("odd_key", "x \"y\"")
             ]
         );
+
         let at = |pair: &StructTag| {
             literal
                 .get(usize::from(pair.range.start()) - 100..usize::from(pair.range.end()) - 100)
@@ -336,6 +350,7 @@ mod tests {
             found.iter().map(at).collect::<Vec<_>>(),
             ["a,omitempty", "email", "x \\\"y\\\""]
         );
+
         for broken in [
             "`json`",
             "`json:`",

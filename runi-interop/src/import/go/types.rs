@@ -109,6 +109,7 @@ impl GoReader<'_> {
 
     fn convert_type(&mut self, node: Node<'_>) -> SourceType {
         let child = |name: &str| node.child_by_field_name(name);
+
         match node.kind() {
             "type_identifier" => {
                 let name = self.text_of(node);

@@ -84,6 +84,7 @@ pub(super) fn read(
             code::range(start + at, start + at + item.len())
         });
         at += item.len() + 1;
+
         let (word, value) = item.split_once('=').unwrap_or((item, ""));
         if matches!(word, "dive" | "keys") {
             member.annotations.push(CodeAnnotation {
@@ -92,6 +93,7 @@ pub(super) fn read(
             });
             return;
         }
+
         for meaning in convert(path, item, word, value, range, member, problems) {
             member.annotations.push(CodeAnnotation { meaning, range });
         }
@@ -125,6 +127,7 @@ fn convert(
         ));
         Vec::new()
     };
+
     if item.contains('|') {
         return loss("contracts cannot express alternatives");
     }
@@ -134,6 +137,7 @@ fn convert(
     if let Some((_, known)) = PATTERNS.iter().find(|(known, _)| *known == word) {
         return pattern(known);
     }
+
     let is_timestamp = matches!(
         without_optional(&member.source_type),
         SourceType::Known(DataType::Timestamp { .. })

@@ -43,6 +43,7 @@ impl<'f> SchemaReader<'_, 'f> {
         let mut found: Option<DataType> = None;
         // A merged alternative can have alternatives of its own. Each list is read once.
         let mut read: Vec<SchemaRef<'f>> = Vec::new();
+
         loop {
             let lists: Vec<SchemaRef<'f>> = merged
                 .read_all("oneOf")
@@ -54,6 +55,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 break;
             };
             read.push(list);
+
             let Some(items) = list.node.list() else {
                 self.reader.wrong_type(
                     &join(position.path, "oneOf"),
@@ -62,6 +64,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 );
                 continue;
             };
+
             let alternatives: Vec<SchemaRef<'f>> = items
                 .iter()
                 .map(|node| SchemaRef {
@@ -90,6 +93,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 several => found = Some(self.common_type(several, list, position)),
             }
         }
+
         match found {
             Some(ty) => SchemaAlternatives::Type(ty),
             None => SchemaAlternatives::None { nullable },
@@ -111,6 +115,7 @@ impl<'f> SchemaReader<'_, 'f> {
             );
             return ty;
         }
+
         let mut types: Vec<DataType> = Vec::new();
         for alternative in alternatives {
             let (ty, _) = self.nested_type(
@@ -124,6 +129,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 types.push(ty);
             }
         }
+
         let count = alternatives.len();
         let names: Vec<String> = types.iter().map(short).collect();
         let structs = types.len() > 1 && types.iter().all(|ty| matches!(ty, DataType::Struct(_)));

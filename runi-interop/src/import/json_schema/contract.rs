@@ -44,6 +44,7 @@ pub(super) fn contract(
             break;
         }
     }
+
     SchemaReader {
         reader,
         files,
@@ -63,6 +64,7 @@ impl<'f> SchemaReader<'_, 'f> {
             depth: 0,
             ancestors: None,
         };
+
         let mut merged = MergedSchema::new(self.reader, self.files, &[at], "");
         let alternatives = self.alternatives(&mut merged, position);
         let ty = match &alternatives {
@@ -70,6 +72,7 @@ impl<'f> SchemaReader<'_, 'f> {
             SchemaAlternatives::Type(_) => return None,
             SchemaAlternatives::None { .. } => None,
         };
+
         let written = merged.read_first("type").map(|at| at.node);
         let is_object = match written {
             Some(node) => kinds(node).contains(&"object"),
@@ -78,6 +81,7 @@ impl<'f> SchemaReader<'_, 'f> {
         if !is_object || name.is_empty() {
             return None;
         }
+
         if contract.name != name {
             self.add_loss(
                 at,
@@ -85,6 +89,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 format!("`{name}` is renamed to `{}`: a contract's name consists of letters, digits and `_`", contract.name),
             );
         }
+
         contract.doc = text::prose(
             merged
                 .text(self.reader, "description", "")
@@ -97,9 +102,11 @@ impl<'f> SchemaReader<'_, 'f> {
         {
             contract.deprecated = Some(None);
         }
+
         self.add_fields(&mut merged, &mut contract, at, ty.unwrap_or_default());
         self.additional_properties(&mut merged, &mut contract);
         rules::own_contract(self.reader, &merged, &mut contract);
+
         for (key, at) in merged.unread() {
             let message = match key {
                 "examples" | "example" => {
@@ -109,6 +116,7 @@ impl<'f> SchemaReader<'_, 'f> {
             };
             self.add_loss(at, key, message);
         }
+
         Some(contract)
     }
 
@@ -136,6 +144,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 );
                 continue;
             }
+
             let mut draft = FieldDraft::new(&field_name);
             let position = SchemaPosition {
                 path: name,
@@ -146,6 +155,7 @@ impl<'f> SchemaReader<'_, 'f> {
             if required.contains(name) && !nullable {
                 draft.field.rules.required = draft.field.rules.required.or(Some(None));
             }
+
             let own = rules::own_field(self.reader, &schemas, &mut draft.field, name);
             if !own && required.contains(name) && nullable {
                 self.add_loss(
@@ -157,14 +167,17 @@ impl<'f> SchemaReader<'_, 'f> {
             if !own && !nullable && !draft.field.is_required() {
                 never_null.push(format!("`{field_name}`"));
             }
+
             contract.fields.push(draft.field);
             contract.rules.extend(draft.rules);
         }
+
         for (name, ty) in from_alternatives {
             if contract.field(&name).is_none() {
                 contract.fields.push(Field::new(&name, ty));
             }
         }
+
         for name in required
             .iter()
             .filter(|name| contract.field(&text::field_name(name)).is_none())
@@ -180,6 +193,7 @@ impl<'f> SchemaReader<'_, 'f> {
             field.rules.required = Some(None);
             contract.fields.push(field);
         }
+
         if !never_null.is_empty() {
             let more = never_null.len().saturating_sub(LISTED);
             never_null.truncate(LISTED);

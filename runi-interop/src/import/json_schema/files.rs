@@ -82,6 +82,7 @@ impl SchemaFiles {
             .map(root_directory)
             .into_iter()
             .collect();
+
         let first = SchemaFile {
             name: name.to_owned(),
             path,
@@ -92,6 +93,7 @@ impl SchemaFiles {
             files: vec![first],
             targets: HashMap::new(),
         };
+
         let mut next = 0;
         while let Some(file) = files.files.get(next) {
             let mut wanted = BTreeSet::new();
@@ -102,6 +104,7 @@ impl SchemaFiles {
             }
             next += 1;
         }
+
         files
     }
 
@@ -148,6 +151,7 @@ impl SchemaFiles {
             .get(file)
             .map(|file| &file.root)
             .ok_or(SchemaRefError::UnknownFile)?;
+
         let node = if fragment.is_empty() {
             root
         } else if fragment.starts_with('/') {
@@ -178,6 +182,7 @@ impl SchemaFiles {
         }) {
             return Ok(known);
         }
+
         let beside = |part: &str| Some(current.path.as_ref()?.parent()?.join(part));
         let path = if part.contains("://") || part.starts_with("urn:") {
             // A URL below the document's own `$id` means the file with the same relative path.
@@ -193,6 +198,7 @@ impl SchemaFiles {
         } else {
             beside(part)
         };
+
         let Some(path) = path else {
             return Err(SchemaRefError::Remote);
         };
@@ -202,6 +208,7 @@ impl SchemaFiles {
         if !allowed.iter().any(|directory| path.starts_with(directory)) {
             return Err(SchemaRefError::OutsideWorkspace);
         }
+
         if let Some(known) = self.files.iter().position(|file| {
             file.path
                 .as_deref()
@@ -211,6 +218,7 @@ impl SchemaFiles {
         }) {
             return Ok(known);
         }
+
         if self.files.len() >= MAX_FILES {
             return Err(SchemaRefError::TooManyFiles);
         }
@@ -220,10 +228,12 @@ impl SchemaFiles {
         if !size.0 || size.1 > MAX_BYTES as u64 {
             return Err(SchemaRefError::TooLarge);
         }
+
         let text = fs::read_to_string(&path)
             .map_err(|error| SchemaRefError::Unreadable(error.to_string()))?;
         let root = DocumentNode::json("JSON Schema", &text)
             .map_err(|error| SchemaRefError::Unreadable(error.to_string()))?;
+
         let name = part.rsplit('/').next().unwrap_or(part).to_owned();
         self.files.push(SchemaFile {
             name,

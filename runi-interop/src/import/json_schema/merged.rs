@@ -59,6 +59,7 @@ impl<'f> MergedSchema<'f> {
             .iter()
             .map(|at| std::ptr::from_ref(at.node))
             .collect();
+
         while let Some(at) = waiting.pop() {
             if !seen.insert(std::ptr::from_ref(at.node)) {
                 continue;
@@ -70,6 +71,7 @@ impl<'f> MergedSchema<'f> {
                 }
                 continue;
             };
+
             // A schema that is only a `$ref` adds nothing of its own.
             if entries.len() != 1 || entries.get("$ref").is_none() {
                 self.layers.push(at);
@@ -84,6 +86,7 @@ impl<'f> MergedSchema<'f> {
             {
                 waiting.push(SchemaRef { node: part, ..at });
             }
+
             if let Some(node) = entries.get("$ref") {
                 match node
                     .text()
@@ -100,6 +103,7 @@ impl<'f> MergedSchema<'f> {
                     None => reader.wrong_type(path, node, "a string"),
                 }
             }
+
             for key in ["$dynamicRef", "$recursiveRef"] {
                 if let Some(reference) = entries.get(key).and_then(Node::text) {
                     match files.resolve(at, reference) {
@@ -202,6 +206,7 @@ impl<'f> MergedSchema<'f> {
                 }
             }
         }
+
         rest
     }
 

@@ -87,6 +87,7 @@ fn contracts(
         reader.wrong_type("", root.node, "a schema (an object)");
         return Ok(Vec::new());
     }
+
     let definitions = definitions(root);
     let mut contracts = Vec::new();
     if options.types.is_empty() {
@@ -109,6 +110,7 @@ fn contracts(
             }
         }
     }
+
     for wanted in &options.types {
         let Some((_, at)) = definitions.iter().find(|(name, _)| name == wanted) else {
             let known: Vec<&str> = definitions.iter().map(|(name, _)| *name).collect();
@@ -130,6 +132,7 @@ fn contracts(
             ),
         }
     }
+
     Ok(contracts)
 }
 

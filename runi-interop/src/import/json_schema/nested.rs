@@ -77,6 +77,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 }
             }
         }
+
         properties
     }
 
@@ -97,6 +98,7 @@ impl<'f> SchemaReader<'_, 'f> {
             self.add_loss(at, position.path, message);
             return DataType::String;
         }
+
         let layers = merged.layers.clone();
         let ancestors = SchemaAncestors {
             layers: &layers,
@@ -124,6 +126,7 @@ impl<'f> SchemaReader<'_, 'f> {
             );
             parts.push((part_name, ty));
         }
+
         if !parts.is_empty() {
             for key in ["additionalProperties", "unevaluatedProperties"] {
                 let open = |at: &SchemaRef<'_>| {
@@ -136,6 +139,7 @@ impl<'f> SchemaReader<'_, 'f> {
             }
             return DataType::Struct(parts);
         }
+
         let position = SchemaPosition {
             path: &format!("{}.*", position.path),
             depth: position.depth + 1,
@@ -166,6 +170,7 @@ impl<'f> SchemaReader<'_, 'f> {
             let (value, _) = self.nested_type(&others, position);
             return value;
         }
+
         if let Some((here, entries)) = merged
             .read_first("patternProperties")
             .and_then(|at| Some((at, at.node.entries()?)))
@@ -184,6 +189,7 @@ impl<'f> SchemaReader<'_, 'f> {
             );
             return value;
         }
+
         let what = if closed {
             "the object has no properties"
         } else {
@@ -214,6 +220,7 @@ impl<'f> SchemaReader<'_, 'f> {
             depth: position.depth,
             ancestors: Some(&ancestors),
         };
+
         let mut items: Vec<SchemaRef<'f>> = Vec::new();
         let mut tuple: Vec<SchemaRef<'f>> = Vec::new();
         for key in ["prefixItems", "items"] {
@@ -228,6 +235,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 }
             }
         }
+
         if tuple.is_empty() {
             if items.is_empty() {
                 self.add_loss(
@@ -240,6 +248,7 @@ impl<'f> SchemaReader<'_, 'f> {
             let (item, _) = self.nested_type(&items, position);
             return DataType::List(Box::new(item));
         }
+
         if let Some(at) = merged
             .read_first("additionalItems")
             .filter(|at| at.node.entries().is_some())

@@ -59,6 +59,7 @@ impl<'f> SchemaReader<'_, 'f> {
         if matches!(ty, DataType::List(_)) {
             self.items(merged, draft, path);
         }
+
         if let Some(values) = merged.one_of.take() {
             let list = values.join(", ");
             let name = draft.field.name.clone();
@@ -70,6 +71,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 ),
             }
         }
+
         self.prose(merged, draft, path);
         if let Some(at) = merged.read_first("default").filter(|at| !at.node.is_null()) {
             match default(at.node, &ty) {
@@ -89,6 +91,7 @@ impl<'f> SchemaReader<'_, 'f> {
         {
             draft.field.deprecated = Some(None);
         }
+
         // In draft 3, `required: true` belongs to the property itself.
         if merged
             .peek("required")
@@ -97,6 +100,7 @@ impl<'f> SchemaReader<'_, 'f> {
             merged.read_first("required");
             draft.field.rules.required = Some(None);
         }
+
         for (key, at) in merged.unread() {
             self.add_loss(
                 at,
@@ -125,6 +129,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 });
             }
         }
+
         for (i, at) in merged.read_all("pattern").into_iter().enumerate() {
             let Some(written) = at.node.text() else {
                 self.reader
@@ -145,6 +150,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 ),
             }
         }
+
         if let Some(at) = merged.read_first("format") {
             match at.node.text() {
                 Some(format) if FORMATS.contains(&format) => {
@@ -185,6 +191,7 @@ impl<'f> SchemaReader<'_, 'f> {
             taken(merged, "exclusiveMinimum"),
             taken(merged, "exclusiveMaximum"),
         );
+
         // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are flags for the other two keywords.
         let flag = |at: Option<SchemaRef<'f>>| {
             at.is_some_and(|at| at.node.kind == DocumentValue::Bool(true))
@@ -202,6 +209,7 @@ impl<'f> SchemaReader<'_, 'f> {
         } else {
             (max, numeric(below))
         };
+
         let mut read = |at: Option<SchemaRef<'f>>, kind: BoundKind| {
             let at = at?;
             match &at.node.kind {
@@ -216,6 +224,7 @@ impl<'f> SchemaReader<'_, 'f> {
         let mut max = read(max, BoundKind::AtMost);
         let mut above = read(above, BoundKind::Above);
         let mut below = read(below, BoundKind::Below);
+
         let range = if min.is_some() || max.is_some() {
             // `@range` is inclusive or exclusive for both bounds. If they differ, an exclusive integer bound moves to the next integer. For
             // other numbers, a rule excludes the bound.
@@ -254,6 +263,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 on_fail: None,
             }
         };
+
         if range.min.is_some() || range.max.is_some() {
             if empty(&range) {
                 // `x-runi-range` has the original.
@@ -269,6 +279,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 draft.field.rules.range = Some(range);
             }
         }
+
         self.multiple_of(merged, draft, path);
     }
 
@@ -326,6 +337,7 @@ impl<'f> SchemaReader<'_, 'f> {
             .text(self.reader, "description", path)
             .map(text::one_line)
             .unwrap_or_default();
+
         let plain = |text: &str| {
             text.chars()
                 .filter(|c| c.is_alphanumeric())
@@ -340,6 +352,7 @@ impl<'f> SchemaReader<'_, 'f> {
             (true, false) => format!("{title}: {description}"),
             (false, _) => description,
         };
+
         let examples: Vec<&DocumentNode> = merged
             .read_first("examples")
             .and_then(|at| at.node.list())
@@ -375,6 +388,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 ),
             );
         }
+
         draft.field.description = prose;
     }
 }
@@ -401,6 +415,7 @@ fn bound(text: &str, ty: &DataType, kind: BoundKind) -> Option<String> {
         };
         return (!beyond).then(|| whole.clamp(least, greatest).to_string());
     }
+
     if matches!(ty, DataType::Decimal { .. }) {
         // Decimals cannot have an exponent.
         let digits = if text.contains(['e', 'E']) {
@@ -414,6 +429,7 @@ fn bound(text: &str, ty: &DataType, kind: BoundKind) -> Option<String> {
             .unwrap_or((digits.trim_start_matches('-'), ""));
         return (whole.len() <= 20 && rest.len() <= 18).then_some(digits);
     }
+
     Some(text.to_owned())
 }
 
@@ -427,6 +443,7 @@ fn empty(range: &ValueRange) -> bool {
 /// A default in SQL; `None` if it is not a valid value of the type.
 fn default(node: &DocumentNode, ty: &DataType) -> Option<String> {
     let quoted = |text: &str| (!text.contains(['\n', '\r', '\0'])).then(|| literal(text));
+
     match (&node.kind, ty) {
         (DocumentValue::Bool(value), DataType::Boolean) => Some(value.to_string()),
         (DocumentValue::Number(text), ty) if ty.is_integer() => {

@@ -24,6 +24,7 @@ impl<'f> SchemaReader<'_, 'f> {
                     .collect(),
             });
         };
+
         for at in merged.read_all("const") {
             narrow(vec![at.node]);
         }
@@ -35,6 +36,7 @@ impl<'f> SchemaReader<'_, 'f> {
                     .wrong_type(&join(path, "enum"), at.node, "a list"),
             }
         }
+
         allowed
     }
 
@@ -65,6 +67,7 @@ impl<'f> SchemaReader<'_, 'f> {
                     .collect(),
             );
         }
+
         let numbers: Vec<String> = values
             .iter()
             .filter_map(|node| {
@@ -84,6 +87,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 number(merged)
             };
         }
+
         if !values.is_empty()
             && values
                 .iter()
@@ -93,6 +97,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 .then(|| values.iter().filter_map(|node| node.scalar()).collect());
             return DataType::Boolean;
         }
+
         self.add_loss(
             at,
             position.path,
@@ -129,6 +134,7 @@ pub(super) fn integer(merged: &mut MergedSchema<'_>) -> DataType {
             Some(DocumentValue::Number(text)) => text.parse::<i128>().ok(),
             _ => None,
         };
+
     let named = match merged.peek("format").and_then(|at| at.node.text()) {
         Some("int8") => Some(DataType::Int8),
         Some("int16") => Some(DataType::Int16),
@@ -143,6 +149,7 @@ pub(super) fn integer(merged: &mut MergedSchema<'_>) -> DataType {
     if named.is_some() {
         merged.read_first("format");
     }
+
     let wide = bound(merged, "maximum").is_some_and(|max| max > i128::from(i64::MAX))
         && bound(merged, "minimum").is_some_and(|min| min >= 0);
     let ty = named.unwrap_or(if wide {
@@ -150,6 +157,7 @@ pub(super) fn integer(merged: &mut MergedSchema<'_>) -> DataType {
     } else {
         DataType::Int64
     });
+
     if let Some((min, max)) = ty.integer_bounds() {
         for (key, limit) in [("minimum", min), ("maximum", max)] {
             if bound(merged, key) == Some(limit) {
@@ -175,6 +183,7 @@ pub(super) fn number(merged: &mut MergedSchema<'_>) -> DataType {
         merged.read_first("format");
         return ty;
     }
+
     let step = match merged.peek("multipleOf").map(|at| &at.node.kind) {
         Some(DocumentValue::Number(text)) => text.clone(),
         _ => return DataType::Float64,
@@ -183,6 +192,7 @@ pub(super) fn number(merged: &mut MergedSchema<'_>) -> DataType {
         .strip_prefix("0.")
         .filter(|rest| rest.ends_with('1') && rest.trim_start_matches('0') == "1")
         .map(str::len);
+
     match digits
         .and_then(|digits| i8::try_from(digits).ok())
         .filter(|digits| *digits <= 18)

@@ -53,6 +53,7 @@ impl<'f> SchemaReader<'_, 'f> {
         if self.parts > self.max_types {
             return (DataType::String, true);
         }
+
         let own = merged
             .read_first(&format!("{PREFIX}type"))
             .and_then(|at| at.node.text())
@@ -65,11 +66,13 @@ impl<'f> SchemaReader<'_, 'f> {
             merged.mark_type_as_read();
             return (own, nullable);
         }
+
         if let Some(message) = nesting_problem(merged, position) {
             self.add_loss(at, position.path, message);
             merged.mark_type_as_read();
             return (DataType::String, true);
         }
+
         // Recursion is detected by the schemas as written, before alternatives are merged into them.
         let layers = merged.layers.clone();
         let inside = SchemaAncestors {
@@ -80,6 +83,7 @@ impl<'f> SchemaReader<'_, 'f> {
             ancestors: Some(&inside),
             ..position
         };
+
         let (alternative, mut nullable) = match self.alternatives(merged, position) {
             SchemaAlternatives::Type(ty) => (Some(ty), true),
             SchemaAlternatives::None { nullable } => (None, nullable),
@@ -93,6 +97,7 @@ impl<'f> SchemaReader<'_, 'f> {
             }
             None => nullable,
         };
+
         if let Some(values) = self.values(merged, position.path) {
             let null = values.iter().any(|node| node.is_null());
             return (
@@ -100,6 +105,7 @@ impl<'f> SchemaReader<'_, 'f> {
                 null && kinds.is_none_or(|kinds| kinds.contains(&"null")),
             );
         }
+
         let kinds: Vec<&str> = kinds
             .unwrap_or_else(|| inferred(merged))
             .into_iter()
@@ -136,6 +142,7 @@ impl<'f> SchemaReader<'_, 'f> {
             }
             (kinds, None) => self.type_of_kinds(kinds, merged, at, position),
         };
+
         (ty, nullable)
     }
 
@@ -183,6 +190,7 @@ impl<'f> SchemaReader<'_, 'f> {
                     "expected string, number, integer, boolean, object, array or null",
                 );
             }
+
             allowed = Some(match allowed {
                 None => here,
                 // An integer is a number.
@@ -198,6 +206,7 @@ impl<'f> SchemaReader<'_, 'f> {
                     .collect(),
             });
         }
+
         allowed
     }
 }
@@ -282,6 +291,7 @@ fn inferred(merged: &MergedSchema<'_>) -> Vec<&'static str> {
             ],
         ),
     ];
+
     SIGNS
         .into_iter()
         .filter(|(_, signs)| signs.iter().any(|sign| merged.has(sign)))

@@ -24,6 +24,7 @@ pub(super) fn quality(
         contract.keys.push(key(columns, false));
         return;
     }
+
     let own = own_parts(reader, quality);
     let Some(sql) = own.get("rule").and_then(Value::as_str) else {
         drop_quality(reader, quality);
@@ -55,6 +56,7 @@ pub(super) fn field_quality(
         .and_then(|arguments| arguments.get("pattern"))
         .and_then(DocumentNode::text)
         .and_then(pattern::from_ecma);
+
     match metric(quality).as_str() {
         _ if !allows_no_invalid_rows(quality) => drop_quality(reader, quality),
         "nullValues" => field.rules.required = field.rules.required.or(Some(None)),
@@ -124,6 +126,7 @@ fn drop_quality(reader: &mut DocumentReader, quality: &mut TrackedObject<'_>) {
     let name = name
         .map(|name| format!(" \"{}\"", text::one_line(&name)))
         .unwrap_or_default();
+
     let why = match (kind.as_str(), metric.as_str()) {
         ("text", _) => "text cannot be checked",
         ("sql", _) => "queries over the whole table belong in a feature (`@assert`)",
@@ -164,6 +167,7 @@ pub(super) fn relationship(
             Some(_) => from,
             None => from.rsplit('.').next().unwrap_or_default().to_owned(),
         });
+
     let plain = |to: &String| to.matches('.').count() == 1 && !to.contains(['/', '#']);
     let found = match (
         column.filter(|column| contract.field(column).is_some()),
@@ -172,6 +176,7 @@ pub(super) fn relationship(
         (Some(column), Some(to)) => reference(&column, &to),
         _ => None,
     };
+
     let on_fail = policy(own_parts(reader, relationship).get("on_fail"));
     match found {
         Some(reference) => {
@@ -220,6 +225,7 @@ pub(super) fn references(
             let there = target
                 .and_then(|target| target.field(&reference.target))
                 .map(|field| &field.ty);
+
             let why = match (here, there) {
                 (Some(here), Some(there)) if here == there => return true,
                 (Some(here), Some(there)) => format!("the types `{here}` and `{there}` differ"),

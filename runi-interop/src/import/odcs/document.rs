@@ -34,6 +34,7 @@ pub(super) fn read(
             None,
         ));
     };
+
     let shared = SharedProperties {
         version: version(reader, &mut document),
         owner: owner(reader, &mut document),
@@ -41,6 +42,7 @@ pub(super) fn read(
         ids: ids(schema),
     };
     identity(reader, &mut document, schema);
+
     let mut contracts: Vec<Contract> = Vec::new();
     let mut verbatim: Vec<bool> = Vec::new();
     for object in document.objects(reader, "schema") {
@@ -59,6 +61,7 @@ pub(super) fn read(
         contracts.push(contract);
         verbatim.push(own);
     }
+
     let default_element = document.text(reader, "slaDefaultElement");
     for mut property in document.objects(reader, "slaProperties") {
         service_level(
@@ -68,6 +71,7 @@ pub(super) fn read(
             &mut contracts,
         );
     }
+
     check::references(reader, schema, &mut contracts, &verbatim);
     if let Some(part) = own_parts(reader, &mut document).keys().next() {
         reader.add_loss(
@@ -103,6 +107,7 @@ fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result
         let line = node.map(|node| node.line).filter(|line| *line > 0);
         Err(ImportError::unreadable(FORMAT, message, line))
     };
+
     if let Some(kind) = document
         .node("kind")
         .filter(|kind| kind.text() != Some("DataContract"))
@@ -117,6 +122,7 @@ fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result
         let message = "this is a Data Contract Specification, the predecessor of ODCS; convert it with `datacontract export`";
         return reject(None, message.to_owned());
     }
+
     let Some(node) = document.node("apiVersion") else {
         return reject(
             None,
@@ -134,6 +140,7 @@ fn kind(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Result
             format!("`apiVersion` is `{written}`, but only versions 3.0 to 3.2 are supported"),
         );
     };
+
     if !matches!(minor.split('.').next(), Some("0" | "1" | "2")) {
         reader.add_loss(
             "apiVersion",
@@ -153,11 +160,13 @@ fn identity(reader: &mut DocumentReader, document: &mut TrackedObject<'_>, schem
         .filter(|_| items.len() == 1)
         .and_then(|item| item.get("name"))
         .and_then(DocumentNode::scalar);
+
     for (key, node) in [("name", name), ("id", id)] {
         if let Some(node) = node.filter(|node| node.scalar() != only) {
             reader.add_loss(key, node, format!("the document's `{key}` is dropped: each dataset becomes a contract with its own name"));
         }
     }
+
     if let Some(status) = document
         .node("status")
         .filter(|status| status.text() != Some("active"))
@@ -199,6 +208,7 @@ fn owner(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Optio
         }
         None => None,
     };
+
     match (
         name.map(|name| text::one_line(&name))
             .filter(|name| !name.is_empty()),
@@ -223,6 +233,7 @@ fn member(reader: &mut DocumentReader, team: &DocumentNode) -> Option<String> {
             .is_some_and(|role| role.eq_ignore_ascii_case("owner"))
     };
     let chosen = members.iter().find(owns).or_else(|| members.first());
+
     for (i, member) in members.iter().enumerate() {
         let kept = chosen.is_some_and(|chosen| std::ptr::eq(chosen, member))
             && member.entries().is_some_and(|entries| entries.len() <= 2);
@@ -234,6 +245,7 @@ fn member(reader: &mut DocumentReader, team: &DocumentNode) -> Option<String> {
             );
         }
     }
+
     let chosen = chosen?;
     chosen
         .get("username")
@@ -253,6 +265,7 @@ fn contact(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Opt
             );
             continue;
         }
+
         let url = support
             .text(reader, "url")
             .map(|url| url.trim_start_matches("mailto:").to_owned());
@@ -270,6 +283,7 @@ fn contact(reader: &mut DocumentReader, document: &mut TrackedObject<'_>) -> Opt
             .map(|contact| text::one_line(&contact))
             .filter(|contact| !contact.is_empty());
     }
+
     contact
 }
 
@@ -317,6 +331,7 @@ fn ids(schema: &DocumentNode) -> HashMap<String, String> {
             );
         }
     }
+
     ids
 }
 
@@ -334,6 +349,7 @@ fn service_level(
     let value = property.node("value").and_then(DocumentNode::scalar);
     let unit = property.text(reader, "unit").unwrap_or_default();
     let within = value.as_deref().and_then(|value| duration(value, &unit));
+
     let target = element
         .as_deref()
         .and_then(|element| match element.split_once('.') {
@@ -346,6 +362,7 @@ fn service_level(
             }
             None => (contracts.len() == 1).then_some((0, element)),
         });
+
     if let ("retention", Some(within), false) = (name.as_str(), within, contracts.is_empty()) {
         // Without an element, it applies to the whole document.
         for (n, contract) in contracts.iter_mut().enumerate() {
@@ -356,6 +373,7 @@ fn service_level(
         property.finish(reader);
         return;
     }
+
     if let ("latency" | "freshness", Some(within), Some((i, column))) =
         (name.as_str(), within, target)
         && let Some(contract) = contracts
@@ -372,6 +390,7 @@ fn service_level(
         property.finish(reader);
         return;
     }
+
     let why = match name.as_str() {
         "retention" => "it is not a valid duration",
         "latency" | "freshness" => {

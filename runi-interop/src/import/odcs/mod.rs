@@ -38,6 +38,7 @@ pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let mut reader = DocumentReader::default();
     let contracts = document::read(&mut reader, &root)?;
     let mut imported = reader.finish(input.name, &source, contracts)?;
+
     let wanted: Vec<String> = input
         .options
         .types
@@ -56,6 +57,7 @@ pub fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             });
         }
     }
+
     imported
         .contracts
         .retain(|contract| wanted.is_empty() || wanted.contains(&contract.name));
@@ -80,6 +82,7 @@ fn dataset(
         reader.invalid(&object.at, object.node, "`name` is missing");
         return None;
     };
+
     let name = text::contract_name(&written, false);
     if name != written {
         let message = format!(
@@ -87,6 +90,7 @@ fn dataset(
         );
         reader.add_loss(&object.path("name"), object.node, message);
     }
+
     let mut contract = Contract::new(&name);
     contract.version = shared.version;
     contract.owner = shared.owner.clone();
@@ -102,6 +106,7 @@ fn dataset(
         contract.deprecated = Some(None);
     }
     physical_losses(reader, &mut object, &written);
+
     let mut columns = Vec::new();
     for property in object.objects(reader, "properties") {
         property::property(reader, property, &mut contract, &mut columns, shared);
@@ -113,6 +118,7 @@ fn dataset(
             true,
         ));
     }
+
     for mut quality in object.objects(reader, "quality") {
         check::quality(reader, &mut quality, &mut contract);
     }
@@ -120,6 +126,7 @@ fn dataset(
         let from = relationship.node("from").and_then(DocumentNode::scalar);
         check::relationship(reader, &mut relationship, from, &mut contract, shared);
     }
+
     let own = own_parts(reader, &mut object);
     if let Err((part, why)) = parts::set_contract(&mut contract, &own) {
         reader.invalid(&object.path(&format!("{PREFIX}{part}")), object.node, &why);
@@ -139,6 +146,7 @@ fn physical_losses(reader: &mut DocumentReader, object: &mut TrackedObject<'_>, 
             "the physical name is dropped: sources and sinks name their tables",
         );
     }
+
     if object
         .text(reader, "logicalType")
         .is_some_and(|ty| ty == "blob")
@@ -149,6 +157,7 @@ fn physical_losses(reader: &mut DocumentReader, object: &mut TrackedObject<'_>, 
             "a blob has no rows; the contract has only the listed fields",
         );
     }
+
     let kind = object.text(reader, "physicalType");
     if let Some(kind) = kind.filter(|kind| !matches!(kind.as_str(), "table" | "object")) {
         reader.add_loss(
@@ -187,6 +196,7 @@ fn own_parts(reader: &mut DocumentReader, object: &mut TrackedObject<'_>) -> Map
             ),
         }
     }
+
     own
 }
 

@@ -17,6 +17,7 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut TrackedObjec
         below(reader, property);
         return own.clone();
     }
+
     let foreign = foreign(&physical);
     let has_parts = ["properties", "items"]
         .iter()
@@ -27,6 +28,7 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut TrackedObjec
     {
         return DataType::Json;
     }
+
     let options = property.node("logicalTypeOptions");
     let option = |name: &str| {
         options
@@ -43,6 +45,7 @@ pub(super) fn data_type(reader: &mut DocumentReader, property: &mut TrackedObjec
             DataType::String
         });
     };
+
     let format = option("format");
     match logical.as_str() {
         "string" => match format.as_deref() {
@@ -199,6 +202,7 @@ fn structure(reader: &mut DocumentReader, property: &mut TrackedObject<'_>) -> D
         let ty = nested(reader, part);
         parts.push((name, ty));
     }
+
     if parts.is_empty() {
         reader.add_loss(
             &property.at,
@@ -284,11 +288,13 @@ fn foreign(physical: &str) -> Option<DataType> {
         .split(',')
         .filter_map(|n| n.trim().parse().ok())
         .collect();
+
     let zoned = lower.contains("with time zone") || lower.contains("with local time zone");
     let at = |zoned: bool| DataType::Timestamp {
         unit: TimeUnit::Microsecond,
         zone: zoned.then(|| "UTC".to_owned()),
     };
+
     Some(match name.split_whitespace().next().unwrap_or_default() {
         "boolean" | "bool" | "bit" => DataType::Boolean,
         "tinyint" | "int8" | "byteint" => DataType::Int8,

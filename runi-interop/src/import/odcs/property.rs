@@ -22,6 +22,7 @@ pub(super) fn property(
         reader.invalid(&property.at, property.node, "`name` is missing");
         return;
     };
+
     let name = text::field_name(&written);
     if name.is_empty() || contract.field(&name).is_some() {
         let why = if name.is_empty() {
@@ -32,6 +33,7 @@ pub(super) fn property(
         reader.invalid(&property.at, property.node, &why);
         return;
     }
+
     let ty = physical::data_type(reader, &mut property);
     let mut field = Field::new(&name, ty);
     let business = property
@@ -45,6 +47,7 @@ pub(super) fn property(
             .collect::<Vec<_>>()
             .join(": "),
     );
+
     if property.flag(reader, "required") == Some(true) {
         field.rules.required = Some(None);
     }
@@ -54,6 +57,7 @@ pub(super) fn property(
     if property.flag(reader, "deprecated") == Some(true) {
         field.deprecated = Some(None);
     }
+
     key(reader, &mut property, &name, columns);
     classification(reader, &mut property, &mut field);
     let mut rules = Vec::new();
@@ -62,6 +66,7 @@ pub(super) fn property(
     for mut quality in property.objects(reader, "quality") {
         check::field_quality(reader, &mut quality, &mut field);
     }
+
     let own = own_parts(reader, &mut property);
     if let Err((part, why)) = parts::set_field(&mut field, &own) {
         reader.invalid(
@@ -70,6 +75,7 @@ pub(super) fn property(
             &why,
         );
     }
+
     contract.fields.push(field);
     contract.rules.extend(rules);
     for mut relationship in property.objects(reader, "relationships") {
@@ -81,6 +87,7 @@ pub(super) fn property(
             shared,
         );
     }
+
     if let Some(node) = property
         .node("physicalName")
         .filter(|node| node.text() != Some(&written))
@@ -153,6 +160,7 @@ fn options(
         });
         return;
     };
+
     if field.ty.is_textual() {
         let min = options.count(reader, "minLength").map(|n| n.to_string());
         let max = options
@@ -177,6 +185,7 @@ fn options(
             }
         }
     }
+
     if field.ty.is_ordered() {
         bounds(reader, &mut options, field, rules);
     }
@@ -200,6 +209,7 @@ fn options(
             }
         }
     }
+
     options.finish(reader);
 }
 
@@ -217,10 +227,12 @@ fn format(
         "yyyy-MM-dd'T'HH:mm:ssXXX",
         "ISO8601",
     ];
+
     if field.ty.is_textual() && FORMATS.contains(&format) {
         field.rules.format = Some((format.to_owned(), None));
         return;
     }
+
     let said_by_type = field.ty.is_numeric()
         || field.ty == DataType::Binary
         || !field.ty.is_textual() && ISO.contains(&format);
@@ -245,6 +257,7 @@ fn bounds(
         options.bound(reader, "minimum", dates),
         options.bound(reader, "maximum", dates),
     );
+
     // In ODCS 3.0, the exclusive bounds were flags for the other two.
     let flag = |options: &mut TrackedObject<'_>, key| {
         options
@@ -274,6 +287,7 @@ fn bounds(
     } else {
         (max, below)
     };
+
     let closed = min.is_some() || max.is_some();
     if closed {
         field.rules.range = Some(ValueRange {
@@ -298,6 +312,7 @@ fn bounds(
             on_fail: None,
         });
     }
+
     if let Some(step) = options.bound(reader, "multipleOf", false) {
         rules.push(rule(&format!("{} % {step} = 0", quote_name(&field.name))));
     }
@@ -326,6 +341,7 @@ fn values(
         }
         entry.finish(reader);
     }
+
     if values.is_empty() || matches!(field.ty, DataType::Enum(_)) {
         return;
     }

@@ -49,6 +49,7 @@ impl FileResolver for ProtoFileResolver {
         if let Ok(file) = GoogleFileResolver::new().open_file(name) {
             return Ok(file);
         }
+
         let relative = Path::new(name);
         if !relative
             .components()
@@ -56,6 +57,7 @@ impl FileResolver for ProtoFileResolver {
         {
             return Err(Error::file_not_found(name));
         }
+
         for root in &self.roots {
             let path = root.join(relative);
             // Symbolic links must not lead out of the directory.
@@ -67,6 +69,7 @@ impl FileResolver for ProtoFileResolver {
             if !inside || !path.is_file() {
                 continue;
             }
+
             let reject = |message: String| Error::new(io::Error::other(message));
             if path.metadata().map_err(Error::new)?.len() > MAX_SCHEMA_BYTES as u64 {
                 return Err(reject(format!(
@@ -78,6 +81,7 @@ impl FileResolver for ProtoFileResolver {
                 .map_err(|error| reject(format!("in the imported file `{name}`: {error}")))?;
             return File::from_source(name, &text);
         }
+
         Err(Error::file_not_found(name))
     }
 }
@@ -118,6 +122,7 @@ pub(super) fn check_nesting(text: &str) -> Result<(), ImportError> {
         }
         deepest = deepest.max(depth);
     }
+
     if deepest > MAX_DEPTH {
         return Err(ImportError::too_large(
             FORMAT,

@@ -34,6 +34,7 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
     check_schema_size(FORMAT, text.len())?;
     files::check_nesting(&text)?;
+
     let mut compiler =
         Compiler::with_file_resolver(ProtoFileResolver::new(&text, input.path, input.name));
     compiler.include_source_info(true);
@@ -54,6 +55,7 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             line,
         ));
     }
+
     let pool = compiler.descriptor_pool();
     let Some(file) = pool.get_file_by_name(GIVEN) else {
         return Err(ImportError::unreadable(
@@ -62,6 +64,7 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             None,
         ));
     };
+
     let mut reader = ProtobufReader {
         comments: comments(&file),
         ..ProtobufReader::default()
@@ -74,12 +77,14 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
         contract.name = names.unique(contract.name);
         contracts.push(contract);
     }
+
     if contracts.is_empty() {
         return Err(ImportError::nothing(
             FORMAT,
             "the source has no message with fields, and only those can become contracts",
         ));
     }
+
     if !file.package_name().is_empty() {
         reader.add_loss(file.package_name(), "the package is dropped");
     }
@@ -89,6 +94,7 @@ pub(crate) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
             "the service is left out: contracts describe only data",
         );
     }
+
     let imported = Imported {
         contracts,
         losses: reader.losses,
@@ -122,6 +128,7 @@ fn select_messages(
     let mut all = Vec::new();
     file.messages()
         .for_each(|message| collect_nested(message, &mut all));
+
     if !types.is_empty() {
         let find = |name: &String| {
             let found = all
@@ -141,6 +148,7 @@ fn select_messages(
         };
         return types.iter().map(find).collect();
     }
+
     let mut used: BTreeSet<String> = BTreeSet::new();
     for message in &all {
         for field in message.fields() {
@@ -151,6 +159,7 @@ fn select_messages(
             }
         }
     }
+
     let top: Vec<MessageDescriptor> = file
         .messages()
         .filter(|message| !is_empty(message, &mut Vec::new()))
@@ -219,6 +228,7 @@ impl ProtobufReader {
         contract.doc = text::comment(self.comment(message.path()));
         contract.reserved = message.reserved_names().map(str::to_owned).collect();
         contract.reserved.dedup();
+
         if message.reserved_ranges().len() > 0 {
             self.add_loss(
                 &full,
@@ -229,6 +239,7 @@ impl ProtobufReader {
         if !descriptor.extension_range.is_empty() || message.extensions().len() > 0 {
             self.add_loss(&full, "extensions are dropped");
         }
+
         self.open.push(full.clone());
         let fields = fields_in_order(message);
         for field in &fields {
@@ -237,6 +248,7 @@ impl ProtobufReader {
             }
         }
         self.open.pop();
+
         if fields
             .iter()
             .zip(1_u32..)
@@ -244,6 +256,7 @@ impl ProtobufReader {
         {
             self.add_loss(&full, "the field numbers are dropped: an export numbers the fields from 1, in their order");
         }
+
         for choice in message.oneofs().filter(|choice| !choice.is_synthetic()) {
             let mut names: Vec<String> = choice
                 .fields()
@@ -267,6 +280,7 @@ impl ProtobufReader {
                 });
             }
         }
+
         Ok(contract)
     }
 
@@ -286,6 +300,7 @@ impl ProtobufReader {
         let mut field = Field::new(descriptor.name(), field_type.ty);
         field.description = text::one_line(self.comment(descriptor.path()));
         field.rules.format = field_type.format.map(|format| (format.to_owned(), None));
+
         let many = descriptor.is_list() || descriptor.is_map();
         let implied = !descriptor.supports_presence() && !many && !field_type.nullable;
         if implied || descriptor.cardinality() == Cardinality::Required && !field_type.nullable {
@@ -295,6 +310,7 @@ impl ProtobufReader {
         if field.ty.has_enum() && descriptor.parent_file().syntax() == Syntax::Proto3 {
             field.rules.enumeration = Some(OnFail::Warn);
         }
+
         let proto = descriptor.field_descriptor_proto();
         if let Some(options) = &proto.options {
             if options.deprecated() {
@@ -308,6 +324,7 @@ impl ProtobufReader {
         if extras > 0 {
             self.add_loss(&at, format!("{extras} options of the field are dropped"));
         }
+
         if proto.default_value.is_some() || implied {
             field.default = default_sql(descriptor, &field.ty);
             if field.default.is_none() {
@@ -317,6 +334,7 @@ impl ProtobufReader {
                 );
             }
         }
+
         if descriptor.json_name() != camel_case(descriptor.name()) {
             self.add_loss(
                 &at,
@@ -340,6 +358,7 @@ impl ProtobufReader {
                 "messages are nested more than 100 levels deep",
             ));
         }
+
         if field.is_map()
             && let Kind::Message(entry) = field.kind()
         {
@@ -350,6 +369,7 @@ impl ProtobufReader {
                 Box::new(value.ty),
             )));
         }
+
         let field_type = self.value_type(field, at)?;
         if field.is_list() {
             if let Some(format) = field_type.format {
@@ -385,6 +405,7 @@ impl ProtobufReader {
             .map(|value| (value.number(), value.name().to_owned()))
             .collect();
         values.sort_by_key(|(number, _)| *number);
+
         let unspecified = values
             .iter()
             .position(|(number, name)| *number == 0 && name.ends_with("_UNSPECIFIED"));
@@ -396,6 +417,7 @@ impl ProtobufReader {
                 format!("`{name}` means that the value is missing; the field can be null instead"),
             );
         }
+
         let ty = DataType::Enum(values.into_iter().map(|(_, name)| name).collect());
         // `…_UNSPECIFIED` means that the value is missing.
         if unspecified.is_some() {
@@ -425,6 +447,7 @@ impl ProtobufReader {
                 format: Some("json"),
             }
         };
+
         let full = message.full_name();
         Ok(match full {
             "google.protobuf.Timestamp" => FieldType::nullable(instant),
@@ -475,6 +498,7 @@ impl ProtobufReader {
                     parts.push((field.name().to_owned(), field_type.ty));
                 }
                 self.open.pop();
+
                 if has_required_parts {
                     self.add_loss(
                         at,

@@ -47,6 +47,7 @@ impl TypeAttributes {
             doc: doc(attributes),
             ..Self::default()
         };
+
         for word in attribute_items(path, attributes, "derive", problems) {
             out.numbers |= word.name.ends_with("_repr");
             // `serde_with` writes such a type as text.
@@ -54,6 +55,7 @@ impl TypeAttributes {
                 out.into = syn::parse_str("String").ok();
             }
         }
+
         for word in attribute_items(path, attributes, "serde", problems) {
             match word.name.as_str() {
                 "rename_all" => {
@@ -77,6 +79,7 @@ impl TypeAttributes {
                 _ => {}
             }
         }
+
         for word in attribute_items(path, attributes, "runi", problems) {
             match (word.name.as_str(), word.value()) {
                 ("rule", _) if word.args.is_some() => {
@@ -88,6 +91,7 @@ impl TypeAttributes {
                 },
             }
         }
+
         out
     }
 }
@@ -104,6 +108,7 @@ impl FieldAttributes {
             doc: doc(attributes),
             ..Self::default()
         };
+
         for word in attribute_items(path, attributes, "serde", problems) {
             match word.name.as_str() {
                 "rename" => out.rename = word.text(),
@@ -142,6 +147,7 @@ impl FieldAttributes {
                 _ => {}
             }
         }
+
         for word in attribute_items(path, attributes, "runi", problems) {
             match (word.name.as_str(), word.value()) {
                 ("skip", KeywordValue::None) => out.skip = true,
@@ -169,6 +175,7 @@ impl FieldAttributes {
                     .push(word.annotation(code::field_keyword(column, name, &value))),
             }
         }
+
         out
     }
 }
@@ -247,6 +254,7 @@ fn attribute_items(
             found.extend(items.into_iter().filter(|word| !word.name.is_empty()));
         }
     }
+
     found
 }
 
@@ -271,6 +279,7 @@ fn parse_item(tokens: &[TokenTree]) -> Option<AttributeItem> {
             .last()?,
         _ => String::new(),
     };
+
     let last = rest.last().unwrap_or(first);
     let span = first
         .span()
@@ -282,6 +291,7 @@ fn parse_item(tokens: &[TokenTree]) -> Option<AttributeItem> {
         equals: None,
         args: None,
     };
+
     match rest.first() {
         Some(token) if is(token, '=') => word.equals = rest.get(1..).map(<[TokenTree]>::to_vec),
         Some(TokenTree::Group(group)) if group.delimiter() == Delimiter::Parenthesis => {
@@ -353,6 +363,7 @@ impl AttributeItem {
             .filter(|(name, _)| name.is_empty())
             .map(|(_, value)| value.as_str())
             .collect();
+
         match unnamed.as_slice() {
             [title, sql] => {
                 let title = write::text(&write::words(title)).unwrap_or_default();

@@ -86,6 +86,7 @@ mod tests {
         };
         let variant = |name: &str| all(&|case| case.of_variant(name));
         let field = |name: &str| all(&|case| case.of_field(name));
+
         assert_eq!(
             variant("VeryTasty"),
             [
@@ -103,6 +104,7 @@ mod tests {
             variant("Z42"),
             ["z42", "Z42", "Z42", "z42", "z42", "Z42", "z42", "Z42"]
         );
+
         assert_eq!(
             field("very_tasty"),
             [

@@ -38,6 +38,7 @@ pub(super) fn find(tokens: TokenStream) -> Result<(Vec<RustTypeItem>, Vec<String
         let mut word = None;
         let mut angles = 0_usize;
         let mut arrow = false;
+
         for token in tokens {
             let mut ends = false;
             match &token {
@@ -66,11 +67,13 @@ pub(super) fn find(tokens: TokenStream) -> Result<(Vec<RustTypeItem>, Vec<String
                 }
                 _ => {}
             }
+
             // This includes the inner attributes of the file. `without_inner` removes them.
             item.push(token);
             if !ends {
                 continue;
             }
+
             let whole = std::mem::take(&mut item);
             angles = 0;
             match word.take().as_deref() {
@@ -87,6 +90,7 @@ pub(super) fn find(tokens: TokenStream) -> Result<(Vec<RustTypeItem>, Vec<String
             }
         }
     }
+
     found.sort_by_key(|item| item.name().span().byte_range().start);
     Ok((found, serialized))
 }
@@ -184,10 +188,12 @@ fn is_shallow(item: &TokenStream) -> bool {
                 }
                 TokenTree::Ident(_) | TokenTree::Literal(_) => signs = 0,
             }
+
             if depth + angles > MAX_DEPTH || since > MAX_TOKENS || signs > MAX_DEPTH {
                 return false;
             }
         }
     }
+
     true
 }

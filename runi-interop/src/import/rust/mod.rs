@@ -51,6 +51,7 @@ fn read(input: &Input<'_>) -> Result<Imported, ImportError> {
     })?;
     let (found, serialized) =
         items::find(tokens).map_err(|(span, message)| unreadable(input.name, span, message))?;
+
     let names: BTreeSet<String> = found
         .iter()
         .map(|item| item.name().unraw().to_string())
@@ -64,6 +65,7 @@ fn read(input: &Input<'_>) -> Result<Imported, ImportError> {
         let decl = reader.declaration(item);
         reader.source.decls.push(decl);
     }
+
     for name in serialized {
         let text = SourceType::lossy(
             DataType::String,
@@ -71,6 +73,7 @@ fn read(input: &Input<'_>) -> Result<Imported, ImportError> {
         );
         code::replace_serialized_type(&mut reader.source, &name, text);
     }
+
     code::resolve(reader.source, FORMAT, input, &LineEnds::new(&text))
 }
 
@@ -160,6 +163,7 @@ impl RustReader<'_> {
                 .or_else(|| attributes.case.map(|case| case.of_variant(&name)));
             values.push(renamed.unwrap_or(name));
         }
+
         if attributes.numbers {
             return DeclKind::Alias(SourceType::Known(DataType::Int64));
         }
@@ -186,11 +190,13 @@ impl RustReader<'_> {
         let column = rename
             .or_else(|| type_attributes.case.map(|case| case.of_field(&name)))
             .unwrap_or_else(|| name.clone());
+
         let attributes =
             FieldAttributes::read(self.path, &column, &field.attrs, &mut self.source.problems);
         if attributes.skip {
             return None;
         }
+
         let source_type = self.source_type(&field.ty);
         let mut annotations = attributes.annotations;
         let has_default = attributes.default || type_attributes.default;
@@ -205,6 +211,7 @@ impl RustReader<'_> {
                 range: range(ident.span()),
             });
         }
+
         Some(StructMember {
             column,
             renamed,

@@ -121,6 +121,7 @@ impl RustReader<'_> {
                 .collect(),
             PathArguments::None | PathArguments::Parenthesized(_) => Vec::new(),
         };
+
         let declared =
             self.names.contains(&name) && (path.path.segments.len() == 1 || is_local(&path.path));
         if declared {
@@ -129,6 +130,7 @@ impl RustReader<'_> {
                 false => SourceType::unsupported(format!("`{name}` is generic")),
             };
         }
+
         match (name.as_str(), args.as_slice()) {
             ("Option", [inner]) => SourceType::optional(self.source_type(inner)),
             (

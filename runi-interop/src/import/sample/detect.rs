@@ -31,6 +31,7 @@ pub(super) fn detect(
         rewrites: Vec::new(),
         remarks: Vec::new(),
     };
+
     match format {
         Format::Parquet => found.location.format = ir::Format::parquet(),
         Format::Arrow => found.location.format = ir::Format::Arrow,
@@ -73,6 +74,7 @@ pub(super) fn detect(
             }
         }
     }
+
     Ok(found)
 }
 
@@ -95,6 +97,7 @@ impl DetectedFormat {
                 &columns
             }
         };
+
         let is_number = |notation: &Notation, text: &str| {
             notation::number(notation, text).is_some_and(|text| text.parse::<f64>().is_ok())
         };
@@ -111,6 +114,7 @@ impl DetectedFormat {
                 .zip(texts(other))
                 .any(|(own, others)| fits(reads, one, own) && !fits(reads, other, others))
         };
+
         let [comma, point] = [(true, '.'), (false, ',')].map(|(decimal_comma, c)| Notation {
             decimal_comma,
             thousands: Some(c),
@@ -120,6 +124,7 @@ impl DetectedFormat {
             date_order: Some(order),
             ..plain.clone()
         });
+
         let mut found = match (
             proves(&is_number, &comma, &point),
             proves(&is_number, &point, &comma),
@@ -135,6 +140,7 @@ impl DetectedFormat {
         if !proves(&is_number, &found, &bare) {
             found = bare;
         }
+
         found.date_order = match (proves(&is_date, &dmy, &mdy), proves(&is_date, &mdy, &dmy)) {
             (true, false) => Some(DateOrder::Dmy),
             (false, true) => Some(DateOrder::Mdy),
@@ -151,6 +157,7 @@ impl DetectedFormat {
                           and write `date_order=dmy` or `date_order=mdy` in the source";
             self.remarks.push(remark.to_owned());
         }
+
         let rewrite = |column: &Vec<String>| match () {
             () if (found.decimal_comma || found.thousands.is_some())
                 && fits(&is_number, &found, column) =>
@@ -163,6 +170,7 @@ impl DetectedFormat {
             }
             () => Some(notation::timestamp as CellNormalizer),
         };
+
         self.rewrites = texts(&found).iter().map(rewrite).collect();
         self.location.shape.notation = found;
         Ok(())
@@ -181,6 +189,7 @@ fn first_texts(location: &Location, path: &Path) -> Result<Vec<Vec<String>>, Imp
         needed: &[],
         key: None,
     };
+
     let source = Connectors::default().read(&spec, &ReadOptions::default())?;
     let Some(decoded) = source
         .reader
@@ -191,6 +200,7 @@ fn first_texts(location: &Location, path: &Path) -> Result<Vec<Vec<String>>, Imp
     else {
         return Ok(Vec::new());
     };
+
     let texts = decoded
         .rows
         .batch
@@ -223,6 +233,7 @@ fn below_title(text: &[u8]) -> Option<(u32, u8)> {
     let is_value = |cell: &&[u8]| {
         cell.iter().any(u8::is_ascii_digit) && !cell.iter().any(u8::is_ascii_alphabetic)
     };
+
     (1..lines.len()).find_map(|skip| {
         let (above, [header, record, ..]) = lines.split_at_checked(skip)? else {
             return None;
@@ -235,6 +246,7 @@ fn below_title(text: &[u8]) -> Option<(u32, u8)> {
                 .filter(|cell| !cell.is_empty())
                 .count()
         };
+
         let has_names =
             names.len() > 1 && names.iter().all(|name| !name.is_empty() && !is_value(name));
         let is_title = values(above.first()?) * 3 <= names.len() * 2
@@ -278,12 +290,14 @@ fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
             .next()
             .is_some_and(|name| name.contains(ending))
     });
+
     match text.first() {
         Some(b'[') if !is_whole || rest.is_empty() => return Some(Vec::new()),
         Some(b'{')
             if line.trim_ascii() == b"{" || !is_named_lines && (!is_whole || rest.is_empty()) => {}
         _ => return None,
     }
+
     // The text may end in the middle, so no parser reads it. `keys` has an entry for each open bracket.
     let (mut keys, mut last_text, mut at): (Vec<Option<String>>, _, _) = (Vec::new(), None, 0);
     // The size and the keys of the largest array so far, and the start and the keys of the current one.
@@ -328,6 +342,7 @@ fn root(text: &[u8], path: &str) -> Option<Vec<String>> {
         }
         at += 1;
     }
+
     let (_, path) = best.max(
         open.map(|(start, path)| (at - start, path))
             .unwrap_or_default(),
@@ -340,6 +355,7 @@ pub(super) fn arguments(location: &Location) -> Vec<String> {
     let (shape, mut all) = (&location.shape, Vec::new());
     let mut text =
         |name: &str, value: &str| all.push(format!("{name}={}", serde_json::Value::from(value)));
+
     match &location.format {
         ir::Format::Csv(csv) if csv.delimiter != b',' => {
             text("delimiter", &char::from(csv.delimiter).to_string())
@@ -353,6 +369,7 @@ pub(super) fn arguments(location: &Location) -> Vec<String> {
         }
         _ => {}
     }
+
     shape
         .encoding
         .iter()
@@ -375,6 +392,7 @@ pub(super) fn arguments(location: &Location) -> Vec<String> {
                 .collect::<String>(),
         ),
     }
+
     if shape.notation.decimal_comma {
         text("decimal_separator", ",");
     }
@@ -388,6 +406,7 @@ pub(super) fn arguments(location: &Location) -> Vec<String> {
         .find(|(_, order)| Some(*order) == shape.notation.date_order);
     all.extend(order.map(|(name, _)| format!("date_order={name}")));
     all.extend((shape.skip > 0).then(|| format!("skip={}", shape.skip)));
+
     if let ir::Format::Spreadsheet(sheet) = &location.format {
         all.extend((sheet.header != 1).then(|| format!("header={}", sheet.header)));
     }

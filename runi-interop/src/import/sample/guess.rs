@@ -28,6 +28,7 @@ pub(super) fn guess(mut sample: SampleStatistics, name: &str, input: &Input<'_>)
     if contract.name.is_empty() {
         name.clone_into(&mut contract.name);
     }
+
     let nulls = null_words(&sample);
     let remarks = sample_remarks(&sample, &nulls, input.name);
     let mut notes: Vec<ImportNote> = remarks
@@ -37,6 +38,7 @@ pub(super) fn guess(mut sample: SampleStatistics, name: &str, input: &Input<'_>)
             message,
         })
         .collect();
+
     let declared_fields = std::mem::take(&mut contract.fields);
     let declared_fields: HashMap<&str, &Field> = declared_fields
         .iter()
@@ -55,6 +57,7 @@ pub(super) fn guess(mut sample: SampleStatistics, name: &str, input: &Input<'_>)
         });
         contract.fields.push(guess.field);
     }
+
     if contract.keys.is_empty() && !sample.is_partial {
         let first = sample.columns.first().map(|column| column.name.as_str());
         let column = unique
@@ -65,6 +68,7 @@ pub(super) fn guess(mut sample: SampleStatistics, name: &str, input: &Input<'_>)
             .keys
             .extend(column.map(|name| key(vec![(*name).to_owned()], true)));
     }
+
     Imported {
         contracts: vec![contract],
         losses: sample.losses,
@@ -105,6 +109,7 @@ fn sample_remarks(sample: &SampleStatistics, nulls: &[String], source: &str) -> 
     let mut remarks = vec![format!(
         "guessed from {read} of `{file}`; other data can differ, so review every line"
     )];
+
     if rows < MIN_ROWS {
         remarks.push("too few rows to guess required fields, keys and enums".to_owned());
     }
@@ -122,6 +127,7 @@ fn sample_remarks(sample: &SampleStatistics, nulls: &[String], source: &str) -> 
             quoted(nulls)
         ));
     }
+
     remarks
 }
 

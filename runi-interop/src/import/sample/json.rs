@@ -45,6 +45,7 @@ pub(super) fn read(
     let mut nested_keys = MAX_FIELDS;
     let mut line = Vec::new();
     let mut number = 0_u32;
+
     loop {
         line.clear();
         let read = lines
@@ -62,6 +63,7 @@ pub(super) fn read(
                 format!("line {number} is longer than 16 MiB"),
             ));
         }
+
         if number == 1 {
             check_first_line(&line)?;
         }
@@ -72,6 +74,7 @@ pub(super) fn read(
             sample.is_partial = true;
             break;
         }
+
         match serde_json::from_slice::<Value>(line.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&line)) {
             Ok(Value::Object(object)) => {
                 sample.rows += 1;
@@ -103,6 +106,7 @@ pub(super) fn read(
             Ok(_) | Err(_) => sample.malformed += 1,
         }
     }
+
     if sample.rows == 0 {
         return Err(ImportError::unreadable(
             FORMAT,
@@ -176,6 +180,7 @@ pub(super) fn guess_type(column: &SampledColumn) -> (DataType, Vec<String>) {
         .filter(|(count, _)| *count > 0)
         .map(|(count, kind)| format!("{kind}: {count}"))
         .collect();
+
     if found.len() > 1 {
         return (
             DataType::Json,
@@ -188,6 +193,7 @@ pub(super) fn guess_type(column: &SampledColumn) -> (DataType, Vec<String>) {
     if kinds.nested > 0 {
         return (kinds.shape.data_type(), Vec::new());
     }
+
     let (ty, remarks) = column.profile.guess_type();
     let is_temporal = matches!(
         ty,

@@ -67,6 +67,7 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
             None,
         ));
     };
+
     let limit = input.options.rows.unwrap_or(u64::MAX);
     let full = path.canonicalize().map_err(EngineError::io("read", path))?;
     let detected = detect::detect(format, &full, input.options.sheet.as_deref())?;
@@ -74,11 +75,13 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
         Format::Json => json::read(path, &detected.location.shape, limit)?,
         _ => read_with_engine(format, &full, &detected, limit)?,
     };
+
     let arguments = detect::arguments(&detected.location);
     sample.remarks.extend(
         (!arguments.is_empty()).then(|| format!("write `{}` in the source", arguments.join(", "))),
     );
     sample.remarks.extend(detected.remarks);
+
     let stem = path
         .file_name()
         .map(|name| name.to_string_lossy().into_owned())
@@ -111,6 +114,7 @@ fn read_with_engine(
         sample.declared = Some(declared);
         sample.losses = losses;
     }
+
     let contract = sample.declared.as_ref().map(without_rules);
     let root = full.parent().unwrap_or(full);
     let spec = SourceSpec {
@@ -129,6 +133,7 @@ fn read_with_engine(
             format!("the file has more than {MAX_FIELDS} columns"),
         ));
     }
+
     for field in source.schema.fields() {
         let declared =
             has_schema.then(|| from_arrow(field.data_type()).unwrap_or(DataType::String));
@@ -138,6 +143,7 @@ fn read_with_engine(
             ..SampledColumn::default()
         });
     }
+
     if sample.columns.is_empty() {
         return Err(ImportError::unreadable(
             format.name(),
@@ -149,6 +155,7 @@ fn read_with_engine(
         let message = "the first line looks like a row, but it must have the names of the columns; add them to the file";
         return Err(ImportError::unreadable(format.name(), message, None));
     }
+
     let reader = source.reader;
     'read: while let Some(mut piece) = reader.next()? {
         while let Some(Decoded {
@@ -179,6 +186,7 @@ fn read_with_engine(
             }
         }
     }
+
     Ok(sample)
 }
 
@@ -237,6 +245,7 @@ fn add_values(
     if has_no_profile {
         return Ok(());
     }
+
     if let Some(texts) = array.as_string_view_opt() {
         texts.iter().flatten().for_each(|text| {
             column.profile.add(
@@ -248,6 +257,7 @@ fn add_values(
         });
         return Ok(());
     }
+
     let options = FormatOptions::default();
     let values = ArrayFormatter::try_new(array.as_ref(), &options)
         .map_err(EngineError::engine("reading a sample"))?;

@@ -53,9 +53,11 @@ impl ValueProfile {
             *self.null_words.entry(text.to_owned()).or_default() += 1;
             return;
         }
+
         self.values += 1;
         self.max_length = self.max_length.max(text.chars().count());
         self.remember(text);
+
         match classify(text) {
             ValueKind::Integer(value) => {
                 self.integers += 1;
@@ -186,6 +188,7 @@ impl ValueProfile {
         } else {
             TimeUnit::Microsecond
         };
+
         if all(self.integers) {
             let (min, max) = self.range?;
             return Some(match (max > i128::from(i64::MAX), min < 0) {
@@ -198,6 +201,7 @@ impl ValueProfile {
                 },
             });
         }
+
         if all(self.decimals) && self.values >= 20 {
             return Some(match self.scale {
                 // Money is written with the same number of digits everywhere; measurements are not.
@@ -210,6 +214,7 @@ impl ValueProfile {
                 _ => DataType::Float64,
             });
         }
+
         let types = [
             (numbers, DataType::Float64),
             (self.booleans, DataType::Boolean),
@@ -235,6 +240,7 @@ impl ValueProfile {
         if let Some(ty) = self.common_type() {
             return (ty, Vec::new());
         }
+
         if self.digit_strings > 0 && self.digit_strings + self.integers == self.values {
             let count = self.digit_strings;
             let remark = format!(
@@ -242,6 +248,7 @@ impl ValueProfile {
             );
             return (DataType::String, vec![remark]);
         }
+
         let [plain, zoned] = self.timestamps;
         let kinds = [
             (self.integers + self.decimals + self.floats, "numbers"),
@@ -258,6 +265,7 @@ impl ValueProfile {
         else {
             return (DataType::String, Vec::new());
         };
+
         let mut remark = format!(
             "{} of the values are {kind}",
             percentage(count, self.values)

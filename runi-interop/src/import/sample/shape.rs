@@ -83,6 +83,7 @@ impl JsonShape {
             large,
             fractions,
         } = self.numbers;
+
         let number = found.then_some(match (fractions, large, negative) {
             (true, _, _) => DataType::Float64,
             (_, true, true) => DataType::Decimal {
@@ -123,6 +124,7 @@ impl JsonShape {
                         .collect(),
                 ),
             });
+
         let text = self.texts.then_some(DataType::String);
         let boolean = self.booleans.then_some(DataType::Boolean);
         let mut types = [text, boolean, number, list, object].into_iter().flatten();

@@ -53,6 +53,7 @@ fn classify_number(text: &str) -> ValueKind {
     if digits.is_empty() {
         return ValueKind::Text;
     }
+
     if all(digits) {
         let leading = digits.len() > 1 && digits.starts_with('0');
         let value = if leading {
@@ -64,6 +65,7 @@ fn classify_number(text: &str) -> ValueKind {
             value.filter(|value| (i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(value));
         return value.map_or(ValueKind::DigitString, ValueKind::Integer);
     }
+
     if let Some(rest) = text.strip_prefix('+') {
         return if !rest.is_empty()
             && rest
@@ -75,6 +77,7 @@ fn classify_number(text: &str) -> ValueKind {
             ValueKind::Text
         };
     }
+
     if let Some((whole, rest)) = digits.split_once('.')
         && !whole.is_empty()
         && !rest.is_empty()
@@ -89,6 +92,7 @@ fn classify_number(text: &str) -> ValueKind {
             _ => ValueKind::Float,
         };
     }
+
     let scientific = digits
         .bytes()
         .all(|b| b.is_ascii_digit() || matches!(b, b'.' | b'e' | b'E' | b'-' | b'+'));
@@ -98,6 +102,7 @@ fn classify_number(text: &str) -> ValueKind {
     {
         return ValueKind::Float;
     }
+
     ValueKind::Text
 }
 
@@ -109,6 +114,7 @@ fn classify_temporal(text: &str) -> ValueKind {
             ValueKind::Text
         };
     }
+
     let Some(day) = text.get(..10) else {
         return ValueKind::Text;
     };
@@ -118,6 +124,7 @@ fn classify_temporal(text: &str) -> ValueKind {
     let Some(rest) = text.get(10..).filter(|rest| !rest.is_empty()) else {
         return ValueKind::Date;
     };
+
     let Some(rest) = rest.strip_prefix(['T', ' ']) else {
         return ValueKind::Text;
     };
@@ -139,6 +146,7 @@ fn classify_temporal(text: &str) -> ValueKind {
     } else {
         (rest, false)
     };
+
     match fraction_digits(time) {
         Some(digits) if digits <= 9 => ValueKind::Timestamp(zoned, digits),
         _ => ValueKind::Text,
@@ -241,6 +249,7 @@ pub(super) fn personal_data(name: &str, format: Option<&str>) -> Option<&'static
         words.iter().any(|word| wanted.contains(&word.as_str()))
             || wanted.contains(&words.concat().as_str())
     };
+
     let kinds = [
         (
             "email",
@@ -286,6 +295,7 @@ pub(super) fn personal_data(name: &str, format: Option<&str>) -> Option<&'static
             has(&["ip", "ipaddress"]) && format == Some("ipv4"),
         ),
     ];
+
     kinds
         .into_iter()
         .find(|(_, matches)| *matches)

@@ -42,11 +42,13 @@ pub(super) fn add_check(
     while let Expr::Nested(inner) = expr {
         expr = inner;
     }
+
     let mut parts = Vec::new();
     conjunction(expr, &mut parts);
     if title.is_none() && (values(contract, expr) || bounds(contract, &parts)) {
         return Ok(());
     }
+
     let sql = expr.to_string();
     let title = title.unwrap_or_else(|| sql.clone());
     let engine = runi_engine::sql::DataFusionEngine::shared();
@@ -152,6 +154,7 @@ fn values(contract: &mut Contract, expr: &Expr) -> bool {
     let Some(name) = column(contract, subject) else {
         return false;
     };
+
     let mut words: Vec<String> = Vec::new();
     for item in list {
         let Expr::Value(ValueWithSpan {
@@ -165,6 +168,7 @@ fn values(contract: &mut Contract, expr: &Expr) -> bool {
             words.push(text.clone());
         }
     }
+
     match contract.fields.iter_mut().find(|field| field.name == name) {
         Some(field) if field.ty == DataType::String && !words.is_empty() => {
             field.ty = DataType::Enum(words);
@@ -191,6 +195,7 @@ fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<CheckBound>) -> 
         }
         other => column(contract, other).map(|name| (name, false)),
     };
+
     match bare(expr) {
         Expr::Between {
             expr,
@@ -236,6 +241,7 @@ fn comparison(contract: &Contract, expr: &Expr, found: &mut Vec<CheckBound>) -> 
         }
         _ => return None,
     }
+
     Some(())
 }
 
@@ -248,6 +254,7 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
     {
         return false;
     }
+
     let Some(first) = found.first() else {
         return false;
     };
@@ -261,6 +268,7 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
     }) {
         return false;
     }
+
     let Some(field) = contract.fields.iter_mut().find(|field| field.name == name) else {
         return false;
     };
@@ -281,6 +289,7 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
     if !fits || range.exclusive != exclusive {
         return false;
     }
+
     for bound in found {
         let side = if bound.kind.is_lower() {
             &mut range.min
@@ -292,6 +301,7 @@ fn bounds(contract: &mut Contract, parts: &[&Expr]) -> bool {
         }
         *side = Some(bound.value);
     }
+
     *slot = Some(range);
     true
 }

@@ -52,6 +52,7 @@ impl SqlReader {
                 "the key is dropped: contracts support only keys over columns",
             );
         };
+
         let key = key(columns, primary);
         match key.columns.as_slice() {
             [one] if !primary => {
@@ -85,6 +86,7 @@ impl SqlReader {
             [] => primary.unwrap_or_default(),
             named => named.iter().map(|ident| ident.value.clone()).collect(),
         };
+
         match (columns, referred.as_slice()) {
             ([column], [target]) => {
                 let column = find_column(contract, &column.value).unwrap_or_else(|| column.value.clone());

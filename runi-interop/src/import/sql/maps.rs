@@ -14,6 +14,7 @@ pub(super) fn as_structs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
         .into_iter()
         .filter(|token| !matches!(token.token, Token::Whitespace(_)))
         .peekable();
+
     while let Some(token) = tokens.next() {
         let name = |name: &str| TokenWithSpan {
             token: Token::make_word(name, Some('"')),
@@ -33,6 +34,7 @@ pub(super) fn as_structs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             open.push(true);
             continue;
         }
+
         let comma = token.token == Token::Comma && open.last() == Some(&true);
         match token.token {
             Token::LParen => open.push(false),
@@ -43,5 +45,6 @@ pub(super) fn as_structs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
         out.push(token);
         out.extend(value);
     }
+
     out
 }

@@ -65,6 +65,7 @@ pub(crate) fn import_text(
     };
     let (mut statements, unreadable_table) =
         statements::statements(text, dialect, &mut reader.losses)?;
+
     // A dump can define a type after the table that uses it.
     for statement in &statements {
         if let Statement::CreateTable(table) = statement
@@ -87,6 +88,7 @@ pub(crate) fn import_text(
                 .insert(last_part(name).to_lowercase(), values);
         }
     }
+
     // Tables come first, so that other statements can refer to them.
     statements.sort_by_key(|statement| !matches!(statement, Statement::CreateTable(_)));
     for statement in statements {
@@ -103,6 +105,7 @@ pub(crate) fn import_text(
             });
         }
     }
+
     if reader.contracts.is_empty() {
         return Err(unreadable_table.unwrap_or_else(|| {
             ImportError::nothing(FORMAT, "the source has no `create table` statement")

@@ -32,6 +32,7 @@ pub(super) fn statements(
             "brackets are nested more than 100 levels deep",
         ));
     }
+
     let mut found = Vec::new();
     for tokens in tokens.split(|token| token.token == Token::SemiColon) {
         let mut words = tokens
@@ -44,6 +45,7 @@ pub(super) fn statements(
         }) else {
             continue;
         };
+
         let head: Vec<String> = words
             .by_ref()
             .take(5)
@@ -56,6 +58,7 @@ pub(super) fn statements(
         } else {
             String::new()
         };
+
         if longest_chain(tokens) > LONGEST_CHAIN {
             let message = format!(
                 "the statement has more than {LONGEST_CHAIN} tokens in a row without a comma"
@@ -70,6 +73,7 @@ pub(super) fn statements(
             });
             continue;
         }
+
         // All dialects have the same syntax for comments, but the parser supports it only for some.
         let grammar = if first == "comment" {
             DdlDialect::Postgres.grammar()
@@ -86,6 +90,7 @@ pub(super) fn statements(
             tokens.retain(|token| !is_word(&token.token, "unlogged"));
             quote_column_names(&mut tokens);
         }
+
         let mut parser = Parser::new(grammar).with_tokens_with_locations(tokens);
         let outcome = parser.parse_statement();
         let rest = parser.peek_token().token;
@@ -97,6 +102,7 @@ pub(super) fn statements(
             Ok(_) => format!("unexpected `{rest}` after the statement"),
             Err(error) => parser_message(&error),
         };
+
         if table {
             losses.push(Loss {
                 at: table_name,
@@ -113,6 +119,7 @@ pub(super) fn statements(
             });
         }
     }
+
     Ok((found, unreadable_table))
 }
 
@@ -156,6 +163,7 @@ fn quote_column_names(tokens: &mut [TokenWithSpan]) {
         .filter(is_visible)
         .map(|(at, _)| at)
         .collect();
+
     for (index, at) in words.iter().enumerate().skip(1) {
         let token = |offset: usize| {
             words
@@ -174,6 +182,7 @@ fn quote_column_names(tokens: &mut [TokenWithSpan]) {
         let is_type = matches!(token(1), Some(Token::Word(word)) if word.keyword != Keyword::USING)
             && (token(2) != Some(&Token::LParen) || matches!(token(3), Some(Token::Number(..))))
             && !token(2).is_some_and(|token| is_word(token, "using"));
+
         if starts_item
             && is_name
             && is_type

@@ -21,6 +21,7 @@ impl SqlReader {
             return self.add_loss(&name, "the table is left out: it has no list of columns");
         }
         contract.doc = text::comment(&table_comment(&table).unwrap_or_default());
+
         let mut checks = Vec::new();
         let mut seen = HashSet::new();
         for column in &table.columns {
@@ -33,6 +34,7 @@ impl SqlReader {
             }
             self.column(&mut contract, column, &name, &mut checks);
         }
+
         for constraint in table.constraints {
             match constraint {
                 TableConstraint::Check(check) => {
@@ -41,12 +43,14 @@ impl SqlReader {
                 other => self.constraint(&mut contract, other, &name),
             }
         }
+
         // This needs all columns, since a check can use a later one.
         for (at, title, expr) in checks {
             if let Err(why) = check::add_check(&mut contract, title, &expr) {
                 self.add_loss(&at, why);
             }
         }
+
         for (there, what) in [
             (
                 table.partition_by.is_some()
@@ -64,6 +68,7 @@ impl SqlReader {
                 self.add_loss(&name, format!("{what} is dropped"));
             }
         }
+
         self.tables
             .push((lower_parts(&table.name), self.contracts.len()));
         self.contracts.push(contract);
@@ -81,6 +86,7 @@ impl SqlReader {
         for message in column_type.losses {
             self.add_loss(at, message);
         }
+
         let mut field = Field::new(&column.name.value, column_type.ty);
         if field.ty == DataType::String {
             field.rules.length = column_type.length.map(|length| ValueRange {
@@ -92,6 +98,7 @@ impl SqlReader {
         if column_type.required {
             field.rules.required = Some(None);
         }
+
         let name = field.name.clone();
         contract.fields.push(field);
         for option in &column.options {

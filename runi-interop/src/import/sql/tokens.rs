@@ -21,6 +21,7 @@ pub(super) fn tokens(
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     let (mut tokens, mut first_error) = (Vec::new(), None);
     let mut start = 0;
+
     for _ in 0..MAX_ERRORS {
         let rest: String = lines.get(start..).unwrap_or_default().concat();
         let complete = tokens.len();
@@ -34,12 +35,14 @@ pub(super) fn tokens(
         else {
             break;
         };
+
         // Only the tokens of complete statements are kept, and the text is read again after the end of this one.
         let end = tokens
             .iter()
             .skip(complete)
             .rposition(|token: &TokenWithSpan| token.token == Token::SemiColon);
         tokens.truncate(complete + end.map_or(0, |end| end + 1));
+
         let failed = start
             + usize::try_from(error.location.line)
                 .unwrap_or(usize::MAX)
@@ -51,12 +54,14 @@ pub(super) fn tokens(
             line,
         });
         first_error.get_or_insert_with(|| ImportError::unreadable(FORMAT, error.message, line));
+
         let ends = lines
             .iter()
             .skip(failed)
             .position(|line| line.trim_end().ends_with(';'));
         start = ends.map_or(lines.len(), |ends| failed + ends + 1);
     }
+
     (tokens, first_error)
 }
 

@@ -59,6 +59,7 @@ impl SqlTypeMapper {
                 "the type is nested too deeply; it is read as `string`",
             );
         }
+
         match sql {
             Sql::Character(length) | Sql::Char(length) => text(*length, Some(1)),
             Sql::CharacterVarying(length)
@@ -251,6 +252,7 @@ impl SqlTypeMapper {
             }
             types.push(column_type.ty);
         }
+
         ColumnType {
             losses,
             ..ColumnType::of(make(types))
@@ -289,6 +291,7 @@ impl SqlTypeMapper {
                 };
             }
         };
+
         match (u8::try_from(precision), i8::try_from(scale)) {
             (Ok(precision @ 1..=38), Ok(scale @ 0..)) if scale.unsigned_abs() <= precision => {
                 ColumnType::of(DataType::Decimal { precision, scale })
@@ -308,6 +311,7 @@ impl SqlTypeMapper {
         if let Some(values) = self.enums.get(&lower) {
             return ColumnType::of(DataType::Enum(values.clone()));
         }
+
         let number = |at: usize| args.get(at).and_then(|arg| arg.trim().parse::<u64>().ok());
         let serial = |ty| ColumnType {
             required: true,
@@ -316,6 +320,7 @@ impl SqlTypeMapper {
                 format!("the automatic numbering of `{last_part}` is dropped"),
             )
         };
+
         match lower.as_str() {
             "number" | "numeric" | "decimal" => match (number(0), number(1)) {
                 (Some(precision), scale) => self.decimal(&ExactNumberInfo::PrecisionAndScale(
