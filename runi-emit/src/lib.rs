@@ -2,17 +2,17 @@
 //!
 //! [`sql()`] writes one transactional script for DuckDB or PostgreSQL, and [`rust()`] writes a
 //! crate. A construct that the target cannot express exactly is never approximated: it is reported
-//! as a [`Gap`], and its scenario is left out, along with those downstream of it. `docs/emit.md`
+//! as a [`EmitGap`], and its scenario is left out, along with those downstream of it. `docs/emit.md`
 //! lists what is supported.
 //!
 //! # Example
 //!
 //! ```
-//! use runi_emit::{DuckDb, Gap};
+//! use runi_emit::{DuckDb, EmitGap};
 //! use runi_model::ir::Pipeline;
 //!
 //! /// A DuckDB script, provided that it covers everything that the pipelines do.
-//! fn complete_script(pipelines: &[Pipeline]) -> Result<String, Vec<Gap>> {
+//! fn complete_script(pipelines: &[Pipeline]) -> Result<String, Vec<EmitGap>> {
 //!     let script = runi_emit::sql(pipelines, &DuckDb);
 //!     if script.gaps.is_empty() {
 //!         Ok(script.text)

@@ -1,8 +1,8 @@
 //! Builds each resource after those that it reads, because its types follow from theirs.
 
-use super::jinja::{Effects, Jinja};
-use super::project::{Config, Project, Resource, items, plain, set, text};
-use super::report::{Effect, Findings, Kind, Place, Rejection};
+use super::jinja::{JinjaRenderer, TemplateEffects};
+use super::project::{DbtProject, DbtResource, ResourceConfig, items, plain, set, text};
+use super::report::{DbtFindings, DbtResourceKind, Effect, ImportRejection, ProjectLocation};
 use super::sql;
 use crate::names::contract_name;
 use crate::text::{one_line, prose};
@@ -40,7 +40,7 @@ pub(super) struct BuiltResource {
 }
 
 impl BuiltResource {
-    pub(super) fn new(resource: &Resource, schema: &Schema) -> Self {
+    pub(super) fn new(resource: &DbtResource, schema: &Schema) -> Self {
         let contract = Contract {
             version: Some(Version {
                 major: 1,
@@ -56,7 +56,7 @@ impl BuiltResource {
             on_fail: OnFail::Fail,
             ..Contract::new(contract_name(&resource.id))
         };
-        let folder = if resource.kind == Kind::Test {
+        let folder = if resource.kind == DbtResourceKind::Test {
             "tests/"
         } else {
             ""
@@ -112,9 +112,9 @@ pub(super) enum BuildState {
 }
 
 pub(super) struct ResourceBuilder<'p> {
-    pub(super) project: &'p Project,
-    pub(super) jinja: Jinja,
-    pub(super) findings: Findings,
+    pub(super) project: &'p DbtProject,
+    pub(super) jinja: JinjaRenderer,
+    pub(super) findings: DbtFindings,
     pub(super) states: BTreeMap<usize, BuildState>,
     pub(super) built: BTreeMap<usize, BuiltResource>,
     /// The generic tests of each resource.
@@ -125,7 +125,7 @@ pub(super) struct ResourceBuilder<'p> {
 }
 
 impl<'p> ResourceBuilder<'p> {
-    pub(super) fn run(project: &'p Project, findings: Findings) -> Self {
+    pub(super) fn run(project: &'p DbtProject, findings: DbtFindings) -> Self {
         let mut tests = BTreeMap::<usize, Vec<usize>>::new();
         for (position, resource) in project.resources.iter().enumerate() {
             resource
@@ -144,7 +144,7 @@ impl<'p> ResourceBuilder<'p> {
         let (states, built) = Default::default();
         let mut builder = Self {
             project,
-            jinja: Jinja::new(project),
+            jinja: JinjaRenderer::new(project),
             findings,
             states,
             built,
@@ -157,7 +157,7 @@ impl<'p> ResourceBuilder<'p> {
             .resources
             .iter()
             .enumerate()
-            .partition(|(_, resource)| resource.kind == Kind::Test);
+            .partition(|(_, resource)| resource.kind == DbtResourceKind::Test);
         others
             .iter()
             .for_each(|(position, _)| builder.build(*position));
@@ -209,7 +209,12 @@ impl<'p> ResourceBuilder<'p> {
         }
     }
 
-    pub(super) fn changed(&mut self, resource: &Resource, location: &Place, reason: &str) {
+    pub(super) fn changed(
+        &mut self,
+        resource: &DbtResource,
+        location: &ProjectLocation,
+        reason: &str,
+    ) {
         self.findings
             .add(Effect::Changed, location, &resource.subject(), reason);
     }
@@ -218,9 +223,9 @@ impl<'p> ResourceBuilder<'p> {
     pub(super) fn take(
         &mut self,
         position: usize,
-        config: &mut Config,
+        config: &mut ResourceConfig,
         key: &str,
-    ) -> Result<Option<String>, Rejection> {
+    ) -> Result<Option<String>, ImportRejection> {
         let Some(setting) = config
             .remove(key)
             .filter(|setting| !setting.value.is_null())
@@ -234,16 +239,20 @@ impl<'p> ResourceBuilder<'p> {
     pub(super) fn text(
         &mut self,
         position: usize,
-        location: &Place,
+        location: &ProjectLocation,
         template: &str,
-    ) -> Result<String, Rejection> {
+    ) -> Result<String, ImportRejection> {
         let (text, effects) = self.jinja.render(position, location, template);
         let text = text?;
         self.report_values(&effects, |_| location.clone());
         Ok(text)
     }
 
-    fn report_values(&mut self, effects: &Effects, location: impl Fn(&str) -> Place) {
+    fn report_values(
+        &mut self,
+        effects: &TemplateEffects,
+        location: impl Fn(&str) -> ProjectLocation,
+    ) {
         // The macro `generate_surrogate_key` asks for this one, and its value must never change.
         for name in effects
             .variables
@@ -280,8 +289,8 @@ impl<'p> ResourceBuilder<'p> {
     pub(super) fn is_enabled(
         &mut self,
         position: usize,
-        config: &mut Config,
-    ) -> Result<bool, Rejection> {
+        config: &mut ResourceConfig,
+    ) -> Result<bool, ImportRejection> {
         Ok(self
             .take(position, config, "enabled")?
             .is_none_or(|enabled| !enabled.trim().eq_ignore_ascii_case("false")))
@@ -291,8 +300,8 @@ impl<'p> ResourceBuilder<'p> {
     fn resource(
         &mut self,
         position: usize,
-        resource: &Resource,
-    ) -> Result<Option<BuiltResource>, Rejection> {
+        resource: &DbtResource,
+    ) -> Result<Option<BuiltResource>, ImportRejection> {
         let mut config = resource.config.clone();
         let code = match &resource.generic {
             Some(generic) => generic.code(config.remove("where")),
@@ -303,7 +312,7 @@ impl<'p> ResourceBuilder<'p> {
             set(&mut config, &key, value, resource.line_with(&key));
         }
 
-        let tests_disabled = resource.kind == Kind::Test
+        let tests_disabled = resource.kind == DbtResourceKind::Test
             && effects
                 .reads
                 .iter()
@@ -313,10 +322,10 @@ impl<'p> ResourceBuilder<'p> {
         }
 
         let mut built = match resource.kind {
-            Kind::Seed => self.seed(position, resource, &mut config)?,
-            Kind::Source => self.source(position, resource, &mut config)?,
+            DbtResourceKind::Seed => self.seed(position, resource, &mut config)?,
+            DbtResourceKind::Source => self.source(position, resource, &mut config)?,
             _ if resource.location.file.ends_with(".py") => {
-                return Err(Rejection::new(
+                return Err(ImportRejection::new(
                     &resource.location,
                     "it is written in Python",
                 ));
@@ -324,9 +333,15 @@ impl<'p> ResourceBuilder<'p> {
             _ => self.query(position, resource, &code)?,
         };
         match resource.kind {
-            Kind::Model => self.materialize(position, resource, &mut config, &mut built)?,
-            Kind::Snapshot => self.snapshot(position, resource, &mut config, &mut built)?,
-            Kind::Test => built.warns = self.test_settings(position, resource, &mut config)?,
+            DbtResourceKind::Model => {
+                self.materialize(position, resource, &mut config, &mut built)?
+            }
+            DbtResourceKind::Snapshot => {
+                self.snapshot(position, resource, &mut config, &mut built)?
+            }
+            DbtResourceKind::Test => {
+                built.warns = self.test_settings(position, resource, &mut config)?
+            }
             _ => {}
         }
 
@@ -341,9 +356,9 @@ impl<'p> ResourceBuilder<'p> {
     fn render(
         &mut self,
         position: usize,
-        resource: &Resource,
+        resource: &DbtResource,
         code: &str,
-    ) -> Result<(String, Effects), Rejection> {
+    ) -> Result<(String, TemplateEffects), ImportRejection> {
         loop {
             let (sql, effects) = self.jinja.render(position, &resource.location, code);
             let is_new = effects
@@ -358,14 +373,14 @@ impl<'p> ResourceBuilder<'p> {
                 let location =
                     resource.line_with(other.name.rsplit('.').next().unwrap_or_default());
                 if self.depth > MAX_DEPTH || self.states.get(read) == Some(&BuildState::Started) {
-                    return Err(Rejection::new(
+                    return Err(ImportRejection::new(
                         &location,
                         format!("it is in a cycle with the {}", other.subject()),
                     ));
                 }
                 self.build(*read);
                 if !self.built.contains_key(read) {
-                    return Err(Rejection::new(
+                    return Err(ImportRejection::new(
                         &location,
                         format!("it needs the {}, which is not imported", other.subject()),
                     ));
@@ -381,9 +396,9 @@ impl<'p> ResourceBuilder<'p> {
     fn query(
         &mut self,
         position: usize,
-        resource: &Resource,
+        resource: &DbtResource,
         code: &str,
-    ) -> Result<BuiltResource, Rejection> {
+    ) -> Result<BuiltResource, ImportRejection> {
         let (sql, effects) = self.render(position, resource, code)?;
         let project = self.project;
         let ids: BTreeMap<&str, usize> = effects
@@ -397,8 +412,9 @@ impl<'p> ResourceBuilder<'p> {
             .collect();
 
         let translation = sql::translate(&sql, project.dialect, &relations);
-        let translation = translation
-            .map_err(|remark| Rejection::new(&resource.line_with(&remark.near), remark.reason))?;
+        let translation = translation.map_err(|remark| {
+            ImportRejection::new(&resource.line_with(&remark.near), remark.reason)
+        })?;
 
         for remark in &translation.remarks {
             self.changed(resource, &resource.line_with(&remark.near), &remark.reason);
@@ -413,14 +429,17 @@ impl<'p> ResourceBuilder<'p> {
             .schema
             .columns
             .iter()
-            .filter(|_| resource.kind != Kind::Test)
+            .filter(|_| resource.kind != DbtResourceKind::Test)
         {
             if matches!(column.ty, DataType::Null | DataType::Interval) {
                 let reason = format!(
                     "a contract cannot store `{}`, whose type is `{}`; cast it",
                     column.name, column.ty
                 );
-                return Err(Rejection::new(&resource.line_with(&column.name), reason));
+                return Err(ImportRejection::new(
+                    &resource.line_with(&column.name),
+                    reason,
+                ));
             }
             if column.name.contains(['(', '.']) {
                 self.changed(
@@ -446,12 +465,12 @@ impl<'p> ResourceBuilder<'p> {
     fn materialize(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
         built: &mut BuiltResource,
-    ) -> Result<(), Rejection> {
+    ) -> Result<(), ImportRejection> {
         let location = config.get("materialized").map_or_else(
-            || Place::new(super::PROJECT_FILE, 1),
+            || ProjectLocation::new(super::PROJECT_FILE, 1),
             |setting| setting.location.clone(),
         );
 
@@ -502,11 +521,11 @@ impl<'p> ResourceBuilder<'p> {
     fn snapshot(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
         built: &mut BuiltResource,
-    ) -> Result<(), Rejection> {
-        let reject = |reason: &str| Rejection::new(&resource.location, reason);
+    ) -> Result<(), ImportRejection> {
+        let reject = |reason: &str| ImportRejection::new(&resource.location, reason);
         let mut columns = key(resource, config, built)?;
         let strategy = self
             .take(position, config, "strategy")?
@@ -574,8 +593,8 @@ impl<'p> ResourceBuilder<'p> {
     fn describe(
         &mut self,
         position: usize,
-        resource: &Resource,
-        config: &mut Config,
+        resource: &DbtResource,
+        config: &mut ResourceConfig,
         built: &mut BuiltResource,
     ) {
         for entry in &resource.properties {
@@ -584,7 +603,7 @@ impl<'p> ResourceBuilder<'p> {
                 .chain(items(&entry.node, "columns"))
             {
                 let (location, name) = (
-                    Place::new(&entry.file, node.line),
+                    ProjectLocation::new(&entry.file, node.line),
                     text(node, "name").unwrap_or_default(),
                 );
                 let description = self
@@ -633,7 +652,7 @@ impl<'p> ResourceBuilder<'p> {
             .and_then(|meta| meta.value.as_object_mut());
         let owner = meta
             .and_then(|meta| meta.remove("owner"))
-            .or_else(|| group.map(crate::document::Node::to_value));
+            .or_else(|| group.map(crate::document::DocumentNode::to_value));
         config.retain(|_, setting| {
             setting
                 .value
@@ -655,20 +674,20 @@ impl<'p> ResourceBuilder<'p> {
 
 /// The columns of `unique_key`.
 fn key(
-    resource: &Resource,
-    config: &mut Config,
+    resource: &DbtResource,
+    config: &mut ResourceConfig,
     built: &BuiltResource,
-) -> Result<Vec<String>, Rejection> {
+) -> Result<Vec<String>, ImportRejection> {
     let setting = config
         .remove("unique_key")
-        .ok_or_else(|| Rejection::new(&resource.location, "`unique_key` is missing"))?;
+        .ok_or_else(|| ImportRejection::new(&resource.location, "`unique_key` is missing"))?;
     let names = setting.value.as_array().map_or_else(
         || vec![plain(&setting.value)],
         |names| names.iter().map(plain).collect(),
     );
     let column = |name: &String| {
         built.column(name).ok_or_else(|| {
-            Rejection::new(
+            ImportRejection::new(
                 &setting.location,
                 format!("the key `{name}` is not a column"),
             )
@@ -679,7 +698,7 @@ fn key(
 
 /// Makes the output a Delta table with a key.
 fn keep_rows(
-    resource: &Resource,
+    resource: &DbtResource,
     built: &mut BuiltResource,
     mode: &'static str,
     columns: Vec<String>,
