@@ -174,9 +174,9 @@ impl Connector for RowCollector {
 impl Sink for RowCollector {
     fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
         let table = TestTable::from_batches(&batch.schema(), std::slice::from_ref(batch)).map_err(
-            |message| EngineError::Engine {
+            |error| EngineError::Engine {
                 context: "cannot show the rows".to_owned(),
-                message,
+                message: error.to_string(),
             },
         )?;
 

@@ -72,9 +72,7 @@ impl Suite<'_> {
         let cases = tests.iter().map(|test| (test, self.case(test)));
         let mut all: Vec<TestRuns> = parallel::map(cases, |(test, case)| match case {
             Ok(case) => run(test, &case, repeat),
-            Err(message) => {
-                TestRuns::once(test.result(Outcome::Broken { message }), Duration::ZERO)
-            }
+            Err(error) => TestRuns::once(test.result(error.into()), Duration::ZERO),
         });
         // Properties run without the workspace, so they do not know where a contract is written.
         for (test, runs) in tests.iter().zip(&mut all) {

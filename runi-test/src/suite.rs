@@ -292,10 +292,10 @@ impl<'a> Suite<'a> {
 
     #[must_use]
     pub fn run_test(&self, test: &Test<'_>) -> TestResult {
-        test.result(self.case(test).map_or_else(
-            |message| Outcome::Broken { message },
-            |case| case.run(&case.pipeline),
-        ))
+        test.result(
+            self.case(test)
+                .map_or_else(Outcome::from, |case| case.run(&case.pipeline)),
+        )
     }
 
     /// Runs the selected tests, each once.

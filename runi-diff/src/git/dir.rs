@@ -77,14 +77,14 @@ pub(super) struct GitDir {
     /// Sorted by the bytes of the names.
     pub(super) entries: Vec<(Box<str>, TreeEntry)>,
     /// Entries with invalid names. The names are escaped.
-    pub(super) invalid: Vec<(String, TreeEntry)>,
+    pub(super) invalid: Vec<(InvalidEntryName, TreeEntry)>,
 }
 
 impl GitDir {
     /// Rejects duplicate names, because they could show different files to different tools.
     pub(super) fn new(
         mut entries: Vec<(Box<str>, TreeEntry)>,
-        invalid: Vec<(String, TreeEntry)>,
+        invalid: Vec<(InvalidEntryName, TreeEntry)>,
     ) -> Result<Self, GitError> {
         entries.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         for pair in entries.windows(2) {

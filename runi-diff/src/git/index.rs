@@ -2,7 +2,7 @@
 //!
 //! See the [index format](https://git-scm.com/docs/gitformat-index).
 
-use super::dir::{DirReader, DirRef, GitDir, TreeEntry, valid_name};
+use super::dir::{DirReader, DirRef, GitDir, InvalidEntryName, TreeEntry, valid_name};
 use super::error::GitError;
 use super::odb::damaged;
 use super::repository::Repository;
@@ -18,7 +18,7 @@ struct DirBuilder {
     files: BTreeMap<Box<str>, TreeEntry>,
     dirs: BTreeMap<Box<str>, DirBuilder>,
     /// Entries with invalid names.
-    invalid: Vec<(String, TreeEntry)>,
+    invalid: Vec<(InvalidEntryName, TreeEntry)>,
 }
 
 impl DirBuilder {

@@ -103,9 +103,9 @@ pub fn export(
         Format::Protobuf => Ok(single_file("contracts.proto", protobuf::export(contracts))),
         Format::Sql => {
             let dialect =
-                DdlDialect::parse(options.dialect.as_deref()).map_err(|message| ExportError {
+                DdlDialect::parse(options.dialect.as_deref()).map_err(|error| ExportError {
                     format: format.name(),
-                    message,
+                    message: error.to_string(),
                 })?;
             Ok(single_file(
                 "contracts.sql",

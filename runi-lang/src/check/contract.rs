@@ -290,7 +290,7 @@ impl ContractChecker<'_, '_> {
             };
             if let Err(why) = literal::parse(bound, ty) {
                 self.ctx
-                    .emit(types::bad_value(place.clone(), bound, ty, &why));
+                    .emit(types::bad_value(place.clone(), bound, ty, &why.to_string()));
                 is_valid = false;
             }
         }
@@ -328,7 +328,7 @@ impl ContractChecker<'_, '_> {
                 place,
                 quoted.as_deref().unwrap_or(text),
                 &field.ty,
-                &why,
+                &why.to_string(),
             ));
         }
     }

@@ -166,9 +166,9 @@ fn add_tolerances(
     for item in text.split(',') {
         let (name, tolerance) = match Tolerance::with_column(item) {
             Ok(found) => found,
-            Err(message) => {
+            Err(error) => {
                 return reject(
-                    message,
+                    error.to_string(),
                     "write a number, a share or a duration: `tolerance=\"0.001, price: 1%, seen_at: 2s\"`",
                 );
             }

@@ -283,7 +283,7 @@ fn bind_parameters<'c>(
                         text: Some(text),
                     },
                 )),
-                Err(why) => ctx.emit(types::bad_value(place, &text, ty, &why)),
+                Err(why) => ctx.emit(types::bad_value(place, &text, ty, &why.to_string())),
             },
             ParamType::Column(ty) => match find(input, &text) {
                 Some(col) => {

@@ -66,7 +66,7 @@ fn check_example(ctx: &CheckContext<'_>, entry: &StepEntry, example: &ExamplesBl
             }
             Some(ParamType::Value(ty)) => {
                 if let Err(why) = literal::parse(text, ty) {
-                    ctx.emit(types::bad_value(place, text, ty, &why));
+                    ctx.emit(types::bad_value(place, text, ty, &why.to_string()));
                 }
             }
             Some(ParamType::Column(_)) => known.push(text.to_owned()),
@@ -132,7 +132,7 @@ pub(crate) fn placeholders(
                                 ctx.place(default.range),
                                 &default.value,
                                 ty,
-                                &why,
+                                &why.to_string(),
                             ))
                         })
                         .ok()

@@ -93,7 +93,7 @@ fn cron(
         .join(" ");
 
     match Times::new(&normal, zone.unwrap_or(Tz::UTC)) {
-        Err(reason) => cx.report(codes::bad_cron(place, &reason)),
+        Err(reason) => cx.report(codes::bad_cron(place, &reason.to_string())),
         Ok(times) if times.after(ANY_DAY).is_none() => cx.report(codes::never_due(place, &normal)),
         Ok(_) => {
             return Some(Trigger::Cron {

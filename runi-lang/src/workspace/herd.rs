@@ -357,7 +357,7 @@ fn read_permissions(reader: &mut TomlReader<'_>, role: &DeTable<'_>) -> BTreeSet
     for word in reader.strings(role, key).unwrap_or_default() {
         match Permission::named(word.get_ref()) {
             Ok(named) => permissions.extend(named),
-            Err(wanted) => reader.wrong(&word, key, &wanted),
+            Err(wanted) => reader.wrong(&word, key, &wanted.to_string()),
         }
     }
     permissions

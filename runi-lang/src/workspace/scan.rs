@@ -181,7 +181,7 @@ impl Workspace {
                     name: name.clone(),
                     text: text.clone(),
                     ty: variable.ty.to_string(),
-                    why,
+                    why: why.to_string(),
                 })?;
         }
 

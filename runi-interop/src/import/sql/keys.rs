@@ -23,7 +23,7 @@ impl SqlReader {
                 if let Err(why) =
                     check::add_check(contract, check.name.map(|name| name.value), &check.expr)
                 {
-                    self.add_loss(at, why);
+                    self.add_loss(at, why.to_string());
                 }
             }
             // An index does not restrict the data.

@@ -31,7 +31,7 @@ pub(super) fn import(input: &Input<'_>) -> Result<Imported, ImportError> {
     let text = super::text(FORMAT, input.bytes)?;
     let dialect = match input.options.dialect.as_deref() {
         Some(name) => DdlDialect::parse(Some(name))
-            .map_err(|message| ImportError::unreadable(FORMAT, message, None))?,
+            .map_err(|error| ImportError::unreadable(FORMAT, error.to_string(), None))?,
         None => DdlDialect::of_dump(&text),
     };
     select_contracts(

@@ -47,7 +47,7 @@ impl SqlReader {
         // This needs all columns, since a check can use a later one.
         for (at, title, expr) in checks {
             if let Err(why) = check::add_check(&mut contract, title, &expr) {
-                self.add_loss(&at, why);
+                self.add_loss(&at, why.to_string());
             }
         }
 
