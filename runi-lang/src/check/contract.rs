@@ -334,14 +334,17 @@ impl ContractChecker<'_, '_> {
     }
 
     fn mask(&self, mask: &Mask, field: &Field, place: Place) {
-        let result = match mask {
-            Mask::Generalise { to } => check_rounding(to, &field.ty),
+        let problem = match mask {
+            Mask::Generalise { to } => check_rounding(to, &field.ty)
+                .err()
+                .map(|error| error.to_string()),
             mask if mask.returns_text() && field.ty != DataType::String => {
-                Err("returns text".to_owned())
+                Some("returns text".to_owned())
             }
-            _ => Ok(()),
+            _ => None,
         };
-        if let Err(why) = result {
+
+        if let Some(why) = problem {
             self.ctx.emit(contracts::bad_mask(
                 place,
                 mask.name(),

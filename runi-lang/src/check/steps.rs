@@ -271,9 +271,9 @@ impl ScenarioChecker<'_, '_> {
                     .iter()
                     .filter_map(|of| find_in(&views, of))
                     .for_each(|col| members.merge(&col.value)),
-                Err(why) => self
+                Err(error) => self
                     .ctx
-                    .emit(bad_min_group(self.ctx.place(floor.range), &why)),
+                    .emit(bad_min_group(self.ctx.place(floor.range), &error.reason)),
             }
         }
 
