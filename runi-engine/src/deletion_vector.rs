@@ -156,7 +156,7 @@ pub(crate) fn id_of(text: &str) -> Option<Uuid> {
     Uuid::from_slice(&z85::decode(text.get(text.len().checked_sub(ID_LENGTH)?..)?).ok()?).ok()
 }
 
-fn file_name(id: Uuid) -> String {
+pub(crate) fn file_name(id: Uuid) -> String {
     format!("deletion_vector_{id}.bin")
 }
 

@@ -804,3 +804,20 @@ fn the_end_of_a_chain_adds_no_row_twice() {
     space.runi(&["run", "middle", "end"]).exits(0);
     assert_eq!(column(&space, "out/all", "id"), ["2", "7", "8"]);
 }
+
+#[test]
+fn a_delta_log_with_absolute_paths_stops_the_erasure() {
+    let space = shop("");
+    let entry = "out/customers/_delta_log/00000000000000000000.json";
+    let original = space.text(entry);
+    let absolute = format!("\"path\":\"{}/", space.path("out/customers").display());
+    space.write(entry, original.replace("\"path\":\"", &absolute));
+
+    let done = space.runi(&["erase", ANN, "--yes"]);
+    assert_ne!(done.code, Some(0));
+    let output = format!("{}{}", done.stdout, done.stderr);
+    assert!(output.contains("absolute or unnormalized"), "{output}");
+
+    space.write(entry, original);
+    assert_eq!(column(&space, "out/customers", "id"), ["6", "7", "8"]);
+}

@@ -6,12 +6,13 @@
 use super::data_file::{NewFile, file_id, with_original_paths};
 use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
 use super::position::{Positions, StagedPosition};
+use super::protocol::{self, WithoutInvariants};
 use super::replace::Replaced;
 use super::restore::{Undo, foreign_restore, is_undone};
 use super::series::{Earlier, MASK_KEY, Marks};
 use super::step::write_synced;
 use super::storage::Placed;
-use super::vectors::{self, Vectors, WithoutInvariants};
+use super::vectors::{self, Vectors};
 use super::{Table, load};
 use crate::delta::url;
 use crate::error::EngineError;
@@ -489,21 +490,25 @@ impl Change {
     fn settings(&self, state: &DeltaTableState) -> Result<Vec<Action>, CommitError> {
         let schema = self.table.new_schema(state).map_err(CommitError::Refused)?;
         let mut metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
+        let mut protocol = state.protocol().clone();
         if let Some(schema) = &schema {
             metadata = metadata
                 .with_schema(schema)
                 .map_err(DeltaTableError::from)?;
+            protocol = protocol::for_schema(&protocol, schema)?;
         }
-        if !self.table.deletion_vectors || vectors::are_enabled(state) {
-            let is_changed =
-                schema.is_some() || metadata.configuration() != state.metadata().configuration();
-            return Ok(is_changed
-                .then_some(Action::Metadata(metadata))
-                .into_iter()
-                .collect());
+        if self.table.deletion_vectors && !vectors::are_enabled(state) {
+            (protocol, metadata) = vectors::enable(&protocol, metadata)?;
         }
-        let (protocol, metadata) = vectors::enable(state.protocol(), metadata)?;
-        Ok(vec![Action::Protocol(protocol), Action::Metadata(metadata)])
+
+        let mut actions = Vec::new();
+        if protocol != *state.protocol() {
+            actions.push(Action::Protocol(protocol));
+        }
+        if schema.is_some() || metadata.configuration() != state.metadata().configuration() {
+            actions.push(Action::Metadata(metadata));
+        }
+        Ok(actions)
     }
 
     /// Removes the files with the rows that this commit replaces.

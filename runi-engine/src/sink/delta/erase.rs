@@ -5,6 +5,7 @@ use super::commit::{Change, Purpose};
 use super::data_file::NewFile;
 use super::old_files::{ListedFile, OldFile, list};
 use super::parts::{note, parts_without};
+use super::references::is_canonical;
 use super::replace::write_rows;
 use super::upkeep::ExistingTable;
 use super::{ACCESS, vacuum};
@@ -109,6 +110,13 @@ impl ExistingTable {
     ) -> Result<(Vec<Hit>, Found), EngineError> {
         let state = table.snapshot().map_err(|error| self.table.failed(error))?;
         let mut files = list(state);
+        // Such a file may belong to another table, or look like a file of an old version.
+        if !files.iter().all(|file| is_canonical(&file.name)) {
+            let why = "the Delta log has absolute or unnormalized file paths, so rows cannot be \
+                       erased safely; copy the rows to a new table";
+            return Err(EngineError::sink(&self.table.sink, why));
+        }
+
         let current: BTreeSet<String> = files.iter().map(|file| file.name.clone()).collect();
         let stored = self
             .table

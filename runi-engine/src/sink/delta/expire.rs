@@ -5,6 +5,7 @@
 use super::ExistingTable;
 use super::data_file::file_id;
 use super::position::Positions;
+use super::references::{ReferencedFiles, is_canonical};
 use super::vacuum::{RETENTION, check_retention, delete};
 use crate::deletion_vector::file_of;
 use crate::delta::{actions, checkpoint_name, entry_name, load_version};
@@ -154,17 +155,14 @@ async fn unused(versions: Range<u64>, kept: [&DeltaTable; 2]) -> DeltaResult<Vec
             }
         }
     }
+
+    let mut needed = ReferencedFiles::default();
     for table in kept {
-        for file in table.snapshot()?.log_data().iter() {
-            files.remove(&*file.path());
-            file.deletion_vector_descriptor()
-                .as_ref()
-                .and_then(file_of)
-                .map(|vector| files.remove(&vector));
-        }
+        needed.insert_version(table.snapshot()?);
         for positions in series.values() {
             files.remove(&positions.file(positions.current(table).await?));
         }
     }
+    files.retain(|file| is_canonical(file) && !needed.contains(file));
     Ok(files.into_iter().collect())
 }

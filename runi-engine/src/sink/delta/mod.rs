@@ -10,6 +10,8 @@ mod history;
 mod old_files;
 mod parts;
 mod position;
+mod protocol;
+mod references;
 mod replace;
 mod restore;
 mod schema;
@@ -42,13 +44,13 @@ use deltalake_core::kernel::transaction::PROTOCOL;
 use deltalake_core::kernel::{DataType, StructField, StructType};
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
+use protocol::WithoutInvariants;
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::WriteMode;
 use runi_model::scalar::Duration;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use vectors::WithoutInvariants;
 use widen::check_types;
 
 /// The context of errors that have nothing to do with the rows.

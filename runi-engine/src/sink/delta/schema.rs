@@ -1,6 +1,6 @@
 //! The columns of a table after a commit.
 
-use deltalake_core::kernel::{DataType, PrimitiveType, StructField, StructType};
+use deltalake_core::kernel::{StructField, StructType};
 
 /// The new columns of a table, if a sink with the columns `ours` changes them. If the sink replaces all rows, its columns replace those of the
 /// table. Otherwise, it can add columns that may be null, or leave them out. Without a contract, all added columns may be null.
@@ -24,19 +24,6 @@ pub(super) fn changed(
             .all(|field| table.field(field.name()) == Some(field));
     if is_same {
         return Ok(None);
-    }
-    let has_local_times = |field: &StructField| {
-        *field.data_type() == DataType::Primitive(PrimitiveType::TimestampNtz)
-    };
-    if let Some(field) = fields
-        .iter()
-        .find(|field| has_local_times(field))
-        .filter(|_| !table.fields().any(has_local_times))
-    {
-        return Err(format!(
-            "the table cannot get the column `{}`, which has timestamps without a zone; write to a new table",
-            field.name()
-        ));
     }
     StructType::try_new(fields)
         .map(Some)

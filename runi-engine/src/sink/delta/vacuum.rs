@@ -1,7 +1,7 @@
 //! Deletes the files that only old versions of a table need.
 
 use super::position;
-use crate::deletion_vector::file_of;
+use super::references::ReferencedFiles;
 use crate::delta::actions;
 use chrono::{DateTime, Utc};
 use deltalake_core::kernel::Remove;
@@ -10,7 +10,6 @@ use deltalake_core::table::config::TablePropertiesExt;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, ObjectStoreError};
 use futures::{StreamExt, stream};
 use object_store::path::Path;
-use std::collections::HashSet;
 use std::time::Duration;
 
 /// The properties that tell how long a table keeps its log, and its removed files.
@@ -64,7 +63,10 @@ pub(super) async fn outdated(
         .with_retention_period(keep)
         .with_enforce_retention_duration(false)
         .await?;
-    let needed = removed_since(table, before).await?;
+
+    // The library compares paths as text, so it takes a file with an absolute path for an orphan.
+    let mut needed = removed_since(table, before).await?;
+    needed.insert_version(table.snapshot()?);
     let mut files = found.files_deleted;
     files.retain(|file| !needed.contains(file));
     // A file is found once for each vector that it has had.
@@ -82,8 +84,8 @@ pub(super) async fn outdated(
 
 /// The files that were part of the table after this time. The library would delete a vector by the time at which it was written, and a data
 /// file by the time at which it got its first vector.
-async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<HashSet<String>> {
-    let mut files = HashSet::new();
+async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<ReferencedFiles> {
+    let mut files = ReferencedFiles::default();
     for version in (0..=table.snapshot()?.version()).rev() {
         let Some(entry) = table.log_store().read_commit_entry(version).await? else {
             break;
@@ -102,8 +104,7 @@ async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<H
             if removal.deletion_timestamp.unwrap_or(0) < time.timestamp_millis() {
                 continue;
             }
-            files.extend(removal.deletion_vector.as_ref().and_then(file_of));
-            files.insert(removal.path);
+            files.insert(&removal.path, removal.deletion_vector.as_ref());
         }
     }
     Ok(files)

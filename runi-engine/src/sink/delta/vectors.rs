@@ -3,16 +3,14 @@
 use super::Table;
 use super::data_file::add_action;
 use super::old_files::OldFile;
+use super::protocol::require_feature;
 use super::step::write_synced;
 use super::storage::Placed;
 use crate::deletion_vector::VectorFile;
 use crate::error::EngineError;
 use crate::sink::staging::Staging;
 use deltalake_core::DeltaResult;
-use deltalake_core::kernel::transaction::TableReference;
-use deltalake_core::kernel::{
-    Add, DeletionVectorDescriptor, EagerSnapshot, Metadata, MetadataExt, Protocol,
-};
+use deltalake_core::kernel::{Add, DeletionVectorDescriptor, Metadata, MetadataExt, Protocol};
 use deltalake_core::table::state::DeltaTableState;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -22,9 +20,6 @@ use std::collections::BTreeMap;
 const PROPERTY: &str = "delta.enableDeletionVectors";
 
 const FEATURE: &str = "deletionVectors";
-
-/// Spark needs this feature for columns that must not be null.
-const INVARIANTS: &str = "invariants";
 
 /// A file is written again when more than one of this many rows is deleted, so that readers do not waste much time.
 const DELETED_SHARE: usize = 4;
@@ -127,73 +122,8 @@ pub(super) fn are_enabled(state: &DeltaTableState) -> bool {
 
 /// The protocol and the metadata of a table that can have vectors.
 pub(super) fn enable(protocol: &Protocol, metadata: Metadata) -> DeltaResult<(Protocol, Metadata)> {
-    // Earlier versions of the protocol include the first two features without naming them.
-    let protocol = with_features(protocol, |readers, writers| {
-        readers.push(FEATURE.to_owned());
-        writers.extend(["appendOnly", INVARIANTS, FEATURE].map(str::to_owned));
-    })?;
     Ok((
-        protocol,
+        require_feature(protocol, FEATURE)?,
         metadata.add_config_key(PROPERTY.to_owned(), "true".to_owned())?,
     ))
-}
-
-/// A protocol that names its features. `change` gets those for readers, and those for writers.
-fn with_features(
-    protocol: &Protocol,
-    change: impl FnOnce(&mut Vec<String>, &mut Vec<String>),
-) -> DeltaResult<Protocol> {
-    let [mut readers, mut writers] =
-        [protocol.reader_features(), protocol.writer_features()].map(|features| {
-            features
-                .into_iter()
-                .flatten()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-        });
-    change(&mut readers, &mut writers);
-    for features in [&mut readers, &mut writers] {
-        features.sort_unstable();
-        features.dedup();
-    }
-    Ok(serde_json::from_value(
-        json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": readers, "writerFeatures": writers}),
-    )?)
-}
-
-/// A table as the library has to see it, to accept a commit. Tables with vectors usually name the feature `invariants`, for which the library
-/// wants its own query engine. This writer refuses tables that really have an invariant.
-pub(super) struct WithoutInvariants<'a> {
-    state: &'a DeltaTableState,
-    protocol: Protocol,
-}
-
-impl<'a> WithoutInvariants<'a> {
-    pub(super) fn new(state: &'a DeltaTableState) -> DeltaResult<Self> {
-        let protocol = match state.protocol().reader_features() {
-            Some(_) => with_features(state.protocol(), |_, writers| {
-                writers.retain(|feature| feature != INVARIANTS)
-            })?,
-            None => state.protocol().clone(),
-        };
-        Ok(Self { state, protocol })
-    }
-}
-
-impl TableReference for WithoutInvariants<'_> {
-    fn config(&self) -> &buoyant_kernel::table_properties::TableProperties {
-        self.state.table_config()
-    }
-
-    fn protocol(&self) -> &Protocol {
-        &self.protocol
-    }
-
-    fn metadata(&self) -> &Metadata {
-        self.state.metadata()
-    }
-
-    fn eager_snapshot(&self) -> &EagerSnapshot {
-        self.state.snapshot()
-    }
 }

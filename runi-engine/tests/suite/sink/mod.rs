@@ -4,6 +4,7 @@
 #![cfg(unix)]
 mod crash;
 mod delta;
+mod delta_integrity;
 mod encrypted;
 mod formats;
 mod kept_rows;
