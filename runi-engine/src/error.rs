@@ -248,7 +248,30 @@ fn missing(pattern: &str) -> String {
     }
 }
 
+/// The cause of an [`EngineError::Io`] when a database snapshot cannot see the rows of a table.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the table was truncated, rewritten or replaced after the run took its snapshot; run again"
+)]
+pub(crate) struct StaleSnapshot;
+
+impl From<StaleSnapshot> for std::io::Error {
+    fn from(error: StaleSnapshot) -> Self {
+        Self::other(error)
+    }
+}
+
 impl EngineError {
+    /// Whether the read may succeed in a new snapshot.
+    pub(crate) fn is_stale_snapshot(&self) -> bool {
+        let Self::Io { source, .. } = self else {
+            return false;
+        };
+        source
+            .get_ref()
+            .is_some_and(|cause| cause.is::<StaleSnapshot>())
+    }
+
     /// The stable code, which `runi explain` explains.
     #[must_use]
     pub fn code(&self) -> &'static str {

@@ -38,6 +38,11 @@ pub fn is_json(ty: &DataType) -> bool {
     matches!(ty, DataType::Struct(fields) if matches!(fields.as_ref(), [text] if text.name() == TEXT && text.data_type().is_string()))
 }
 
+/// Whether the type is `list<json>`.
+pub(crate) fn is_json_list(ty: &DataType) -> bool {
+    matches!(ty, DataType::List(item) if is_json(item.data_type()))
+}
+
 fn parts(ty: &DataType) -> &[FieldRef] {
     match ty {
         DataType::List(part) | DataType::Map(part, _) => std::slice::from_ref(part),

@@ -333,7 +333,7 @@ fn partitions_are_directories() {
     }
 }
 
-/// The files of a partitioned table are also readable as Parquet files in directories.
+/// Without its log, a partitioned Delta table is a Hive-partitioned Parquet directory.
 #[test]
 fn columns_can_be_in_the_path_of_a_file() {
     let space = space("mode=append, partition=city");
@@ -345,6 +345,7 @@ fn columns_can_be_in_the_path_of_a_file() {
         "@source(type=delta, path=\"out/customers\", contract=Customer) as customers",
     );
     space.write("features/customers.dsl", start.replace(end, source));
+    std::fs::remove_dir_all(space.path("out/customers/_delta_log")).unwrap();
     let done = space.runi(&["run", "list"]);
     assert_eq!(done.code, Some(0), "{}\n{}", done.stdout, done.stderr);
     assert_eq!(

@@ -1,5 +1,6 @@
 //! The local disk. A path is a file, a directory or a glob pattern. Relative paths must stay inside the workspace.
 
+use super::delta_guard::{DELTA_LOG, reject_delta_files};
 use super::{Blob, Connector, DataFile, ReadAt, Sink, Target};
 use crate::error::EngineError;
 use crate::sink::{Ending, SinkSpec, create_empty, stored_position};
@@ -215,17 +216,13 @@ pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, EngineE
     let full = resolve(spec)?;
     let mut paths = Vec::new();
     if full.is_dir() {
-        if matches!(spec.location.format, Format::Parquet { .. })
-            && full.join("_delta_log").is_dir()
-        {
-            return Err(spec.bad_input(pattern, "is a Delta table, whose files also have rows that were deleted; write `type=delta`"));
-        }
         walk(&full, false, &mut paths)?;
         // Programs leave empty files such as `20260105_DONE` to tell that they have ended.
         paths.retain(|path| {
             path.extension().is_some() || path.metadata().is_ok_and(|found| found.len() > 0)
         });
         paths = spec.files_of_directory(paths, |path| path.to_string_lossy())?;
+        reject_delta_table(spec, &full, &paths)?;
     } else if full.is_file() {
         paths.push(full);
     } else if full.exists() {
@@ -393,7 +390,17 @@ fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, EngineError> {
         path.strip_prefix(&base)
             .is_ok_and(|path| matcher.is_match(path))
     });
+    reject_delta_table(spec, &base, &paths)?;
     Ok(paths)
+}
+
+fn reject_delta_table(
+    spec: &SourceSpec<'_>,
+    base: &Path,
+    files: &[PathBuf],
+) -> Result<(), EngineError> {
+    let has_log = |directory: &Path| Ok(directory.join(DELTA_LOG).is_dir());
+    reject_delta_files(spec, base, files.iter().map(PathBuf::as_path), has_log)
 }
 
 /// The error for a source without files. It suggests a similar name.

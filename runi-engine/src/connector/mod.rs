@@ -35,6 +35,7 @@ mod arrivals;
 mod background;
 mod beside;
 mod databases;
+mod delta_guard;
 mod feed;
 mod file;
 pub(crate) mod kafka;
@@ -96,6 +97,12 @@ pub trait Connector: Debug + Send + Sync {
         _interrupt: &AtomicBool,
     ) -> Result<OpenSource, EngineError> {
         self.read(spec, options)
+    }
+
+    /// Returns an instance with its own snapshots, or `None` if the connector takes none. A run
+    /// must not join the snapshot of a concurrent run, which may predate its upstream's commit.
+    fn for_run(&self) -> Option<Arc<dyn Connector>> {
+        None
     }
 
     /// Connects to a location whose records have offsets. `None` for all other locations.
@@ -203,6 +210,15 @@ fn in_use<K: Ord, V>(
     let new = Arc::new(new()?);
     all.insert(key, Arc::downgrade(&new));
     Ok(new)
+}
+
+/// Explains why a sink cannot replace rows that the table `referencing` has a cascading key to.
+fn cascade_refusal(referencing: &str) -> String {
+    format!(
+        "this run deletes rows and inserts them again, so a foreign key with `on delete` would \
+         delete or change rows of the table `{referencing}`; write `mode=merge`, with a unique key \
+         of the table as the `@key` of the contract"
+    )
 }
 
 /// What to do about a problem that may go away.
@@ -368,6 +384,17 @@ impl Connectors {
         options: &ReadOptions,
     ) -> Result<OpenSource, EngineError> {
         self.read_until(spec, options, &AtomicBool::new(false))
+    }
+
+    /// Applies [`Connector::for_run`] to each connector.
+    pub(crate) fn for_run(&self) -> Self {
+        let mut scoped = self.clone();
+        for connector in scoped.by_scheme.values_mut() {
+            if let Some(own) = connector.for_run() {
+                *connector = own;
+            }
+        }
+        scoped
     }
 
     pub(crate) fn read_until(

@@ -50,6 +50,9 @@ pub(crate) struct CompiledPipeline {
     pub(crate) data_sinks: Vec<(usize, SchemaRef, Span)>,
 }
 
+/// How often a run takes a new snapshot because concurrent DDL invalidated the last one.
+const SNAPSHOT_RETRIES: usize = 5;
+
 /// # Errors
 /// When a source cannot be opened, or its contract does not allow the drift.
 pub(crate) fn open_sources(
@@ -57,16 +60,34 @@ pub(crate) fn open_sources(
     context: &RunContext,
     read: &ReadOptions,
 ) -> Result<BTreeMap<NodeId, OpenSource>, EngineError> {
+    let streamed: BTreeMap<NodeId, OpenSource> = pipeline
+        .sources()
+        .filter_map(|(node, _)| Some((node.id, context.stream.as_ref()?.take_source(node.id)?)))
+        .collect();
+
+    // All sources are reopened, so that they still share one snapshot.
+    let mut retries = 0;
+    loop {
+        match open_batch_sources(pipeline, context, read, &streamed) {
+            Err(error) if error.is_stale_snapshot() && retries < SNAPSHOT_RETRIES => retries += 1,
+            opened => return Ok(opened?.into_iter().chain(streamed).collect()),
+        }
+    }
+}
+
+/// Opens the sources that are not in `streamed`.
+fn open_batch_sources(
+    pipeline: &Pipeline,
+    context: &RunContext,
+    read: &ReadOptions,
+    streamed: &BTreeMap<NodeId, OpenSource>,
+) -> Result<BTreeMap<NodeId, OpenSource>, EngineError> {
     let mut opened = BTreeMap::new();
     for (node, source) in pipeline.sources() {
-        if let Some(released) = context
-            .stream
-            .as_ref()
-            .and_then(|stream| stream.take_source(node.id))
-        {
-            opened.insert(node.id, released);
+        if streamed.contains_key(&node.id) {
             continue;
         }
+
         let contract = source.contract.as_ref().map(|binding| &binding.contract);
         let spec = SourceSpec {
             name: &node.name,

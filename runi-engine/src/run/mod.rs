@@ -369,9 +369,9 @@ fn attempt(
     let context = Arc::new(RunContext {
         needed_rows: needed_rows(pipeline, &evaluation),
         connectors: if options.recorded {
-            options.connectors.clone()
+            options.connectors.for_run()
         } else {
-            options.connectors.clone().writing_in_place()
+            options.connectors.for_run().writing_in_place()
         },
         run_id: record.run_id.clone(),
         scenario: pipeline.scenario.clone(),

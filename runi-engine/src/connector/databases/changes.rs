@@ -3,6 +3,7 @@
 use super::session::{
     LOAD, Relation, Session, StagedColumn, StagedRows, Values, has_row, list, refused,
 };
+use crate::connector::cascade_refusal;
 use runi_model::ir::{TableName, WriteMode};
 use runi_model::schema::Column;
 use runi_model::sql::quote_name;
@@ -72,12 +73,7 @@ impl Changes {
         if self.mode == WriteMode::Append || self.is_in_place(target) {
             return Ok(());
         }
-        session.follower(table)?.map_or(Ok(()), |other| {
-            Err(refused(format!(
-                "this mode deletes rows and adds them again, so a foreign key with `on delete` would delete or change rows of the table \
-                 `{other}`; write `mode=merge`, with a unique key of the table as the `@key` of the contract"
-            )))
-        })
+        check_cascades(session, table)
     }
 
     /// Whether an `update` changes the rows that the table has already.
@@ -343,6 +339,14 @@ impl Changes {
         .into_iter()
         .flatten()
         .collect()
+    }
+}
+
+/// Rejects a delete-and-insert that a foreign key would propagate to other rows.
+pub(super) fn check_cascades(session: &mut dyn Session, table: &TableName) -> io::Result<()> {
+    match session.follower(table)? {
+        Some(referencing) => Err(refused(cascade_refusal(&referencing))),
+        None => Ok(()),
     }
 }
 

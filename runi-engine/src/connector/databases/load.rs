@@ -3,7 +3,7 @@
 //! The transaction also adds a row to the log of loads. So whoever publishes again finds out that it is done, and the next run, what the table
 //! has already.
 
-use super::changes::Changes;
+use super::changes::{Changes, check_cascades};
 use super::session::{LOAD, Relation, Session, StagedRows, has_row, number, refused};
 use super::site::Address;
 use super::state::{self, INHERITED, Logged, MASK_KEY, Position, State};
@@ -249,7 +249,11 @@ impl Load {
         ) = (table, &self.found);
         let session = &mut **session;
         if let Some(earlier) = found.before_in_series.filter(|_| found.replaces) {
-            session.execute(&format!("delete from {name} where {LOAD} = {earlier}"))?;
+            let replaced = format!("{name} where {LOAD} = {earlier}");
+            if has_row(session, &replaced)? {
+                check_cascades(session, &address.table)?;
+                session.execute(&format!("delete from {replaced}"))?;
+            }
         }
         let mut last = state.last_number(session)?;
         if last == 0

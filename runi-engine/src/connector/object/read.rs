@@ -2,6 +2,7 @@
 
 use super::parts::Content;
 use super::{store, wait};
+use crate::connector::delta_guard::{DELTA_LOG, reject_delta_files};
 use crate::connector::{Blob, DataFile, ReadAt, no_input};
 use crate::error::EngineError;
 use crate::source::SourceSpec;
@@ -10,6 +11,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use runi_model::glob::{is_glob, literal_prefix, matcher};
 use runi_model::ir::{Compression, is_bucket};
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -64,10 +66,16 @@ pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>,
         .unwrap_or(start)
         .trim_end_matches('/')
         .to_owned();
-    let below = || {
+
+    let mut delta_tables = HashSet::new();
+    let mut below = || {
         let (store, prefix) = (Arc::clone(&store), path.clone());
         let mut all: Vec<ObjectMeta> =
             wait(async move { store.list(Some(&prefix)).try_collect().await }).map_err(failed)?;
+        delta_tables.extend(
+            all.iter()
+                .filter_map(|meta| table_of_log_file(&meta.location)),
+        );
         // The source itself names the start of the path, so that part may be hidden.
         all.retain(|meta| {
             !meta
@@ -102,6 +110,21 @@ pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>,
     if found.is_empty() {
         return Err(no_input(spec));
     }
+
+    let base = std::path::Path::new(path.as_ref());
+    let listed = found
+        .iter()
+        .filter(|meta| meta.location != path)
+        .map(|meta| std::path::Path::new(meta.location.as_ref()));
+    reject_delta_files(spec, base, listed, |directory| {
+        let key = directory.to_string_lossy();
+        if directory.starts_with(base) {
+            Ok(delta_tables.contains(&*key))
+        } else {
+            has_delta_log(Arc::clone(&store), &key).map_err(failed)
+        }
+    })?;
+
     found.sort_by(|a, b| a.location.cmp(&b.location));
     let file = |meta: ObjectMeta| {
         let name = format!("{root}/{}", meta.location);
@@ -114,6 +137,30 @@ pub(in crate::connector) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>,
         )
     };
     Ok(found.into_iter().map(file).collect())
+}
+
+/// The prefix of the Delta table whose log contains `object`.
+fn table_of_log_file(object: &Path) -> Option<String> {
+    let depth = object.parts().position(|part| part.as_ref() == DELTA_LOG)?;
+    Some(Path::from_iter(object.parts().take(depth)).into())
+}
+
+/// Looks for a Delta log in a directory above the prefix of a source.
+fn has_delta_log(store: Arc<dyn ObjectStore>, directory: &str) -> io::Result<bool> {
+    let log = Path::parse(format!("{directory}/{DELTA_LOG}")).map_err(io::Error::other)?;
+    match wait(async move { store.list(Some(&log)).try_next().await }) {
+        Ok(first) => Ok(first.is_some()),
+        // The credentials may be limited to the prefix of the source.
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::PermissionDenied | io::ErrorKind::NotFound
+            ) =>
+        {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
 }
 
 impl Blob for Object {

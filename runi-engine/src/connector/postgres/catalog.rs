@@ -13,6 +13,21 @@ use runi_model::sql::quote_name;
 use std::sync::Arc;
 use tokio_postgres::Row;
 
+/// Defines `underlying(id)`: the relation `$1`, its partitions and inheritance children, and the
+/// relations behind its views and rules, recursively.
+pub(super) const UNDERLYING_RELATIONS: &str = "
+    with recursive underlying(id) as (
+        select to_regclass($1)::oid
+        union
+        select child from underlying, lateral (
+            select inhrelid from pg_inherits where inhparent = id
+            union all
+            select refobjid from pg_rewrite join pg_depend on objid = pg_rewrite.oid
+            where ev_class = id and classid = 'pg_rewrite'::regclass
+                and refclassid = 'pg_class'::regclass
+        ) children(child)
+    )";
+
 /// A table or a view.
 pub(super) struct Relation {
     /// Whether `copy` does the same as `insert`. It ignores rules, and the server refuses it for most views and for row-level security.
@@ -53,6 +68,7 @@ impl Relation {
         let column = TableColumn {
             name,
             ty,
+            scalar: base.clone(),
             base,
             is_nested: false,
             is_array: false,
@@ -71,6 +87,8 @@ pub(super) struct TableColumn {
     pub(super) ty: String,
     /// The name of the type without its settings. For a domain, that of the type below it.
     pub(super) base: String,
+    /// As `base`, but for an array, the type of its elements.
+    pub(super) scalar: String,
     is_nested: bool,
     pub(super) is_array: bool,
     pub(super) is_required: bool,
@@ -85,6 +103,7 @@ impl TableColumn {
             name: row.try_get("name")?,
             ty: row.try_get("type")?,
             base: row.try_get("base")?,
+            scalar: row.try_get("scalar")?,
             is_nested: category == "A" || category == "C",
             is_array: category == "A",
             is_required: row.try_get("required")?,
@@ -96,6 +115,10 @@ impl TableColumn {
     /// The expression that `copy` sends, and its encoding, for values that get the type `ty`.
     pub(super) fn sent(&self, ty: &DataType) -> (String, Encoding) {
         let name = quote_name(&self.name);
+        if self.is_array && self.has_json() && Encoding::JsonArray.fits(ty) {
+            return (format!("to_json({name}::text[])"), Encoding::JsonArray);
+        }
+
         let encoding = match self.base.as_str() {
             "int2" | "int4" | "int8" => Encoding::Integer,
             "bool" => Encoding::Boolean,
@@ -121,6 +144,11 @@ impl TableColumn {
             _ => format!("case when {name} is not null then concat({name}) end"),
         };
         (text, Encoding::Text)
+    }
+
+    /// Whether its values, or their elements, are JSON.
+    pub(super) fn has_json(&self) -> bool {
+        ["json", "jsonb"].contains(&self.scalar.as_str())
     }
 
     /// Whether [`Self::sent`] returns the text of its type.
@@ -188,7 +216,7 @@ impl TableColumn {
     /// An expression that can be compared, because some types have no equality.
     pub(super) fn comparable(&self, row: &str) -> String {
         let name = format!("{row}.{}", quote_name(&self.name));
-        if ["json", "xml", "point", "polygon"].contains(&self.base.as_str()) {
+        if ["json", "xml", "point", "polygon"].contains(&self.scalar.as_str()) {
             format!("{name}::text")
         } else {
             name
@@ -206,7 +234,7 @@ pub(super) fn exists(session: &Session, name: &str) -> Result<bool, EngineError>
 /// The size of the rows of a table in bytes, and the number of its blocks, which can be read one after another. Both are 0 for a view.
 pub(super) fn size(session: &Session, table: &Table) -> Result<(u64, u64), EngineError> {
     let found = session.query(
-        "select pg_relation_size(oid), current_setting('block_size')::int8 from pg_class where oid = to_regclass($1) and relkind in ('r', 'm')",
+        "select coalesce(pg_relation_size(oid), 0), current_setting('block_size')::int8 from pg_class where oid = to_regclass($1) and relkind in ('r', 'm')",
         &[&table.to_string()],
     )?;
     let Some(found) = found.first() else {
@@ -235,7 +263,11 @@ pub(super) fn find(session: &Session, table: &Table) -> Result<Option<Relation>,
     let columns = session.query(
         "select attname::text as name, format_type(atttypid, atttypmod) as type, coalesce(base.typname, own.typname)::text as base, \
            own.typcategory::text as category, attnotnull as required, attgenerated <> '' as generated, \
-           atthasdef or attidentity <> '' as has_default \
+           atthasdef or attidentity <> '' as has_default, \
+           (with recursive layers(id, depth) as (select atttypid, 0 union all \
+             select case typtype when 'd' then typbasetype else typelem end, depth + 1 \
+             from layers join pg_type on oid = id where typtype = 'd' or typcategory = 'A') \
+            select typname::text from layers join pg_type on oid = id order by depth desc limit 1) as scalar \
          from pg_attribute join pg_type own on own.oid = atttypid left join pg_type base on base.oid = own.typbasetype \
          where attrelid = to_regclass($1) and attnum > 0 and not attisdropped order by attnum",
         &[&name],

@@ -4,9 +4,10 @@
 //! them from there.
 
 use super::Table;
-use super::catalog::Relation;
+use super::catalog::{Relation, UNDERLYING_RELATIONS};
 use super::columns::NewColumn;
 use super::session::{Session, StagedRows, refusal};
+use crate::connector::cascade_refusal;
 use crate::error::EngineError;
 use crate::rows::DELETED;
 use crate::sink::versions_query;
@@ -19,6 +20,38 @@ const ROWS: &str = "runi_rows";
 
 /// A temporary table with all versions of the changed rows.
 const VERSIONS: &str = "runi_versions";
+
+/// How much of its table a load deletes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum DeleteScope {
+    /// No row is left for a self-referencing foreign key to change.
+    AllRows,
+    SomeRows,
+}
+
+/// Rejects a delete-and-insert that `on delete cascade`, `set null` or `set default` would
+/// propagate to other rows.
+pub(super) fn check_cascades(
+    session: &Session,
+    table: &Table,
+    scope: DeleteScope,
+) -> Result<(), EngineError> {
+    let has_other_rows = match scope {
+        DeleteScope::AllRows => "conrelid not in (table underlying)",
+        DeleteScope::SomeRows => "true",
+    };
+    let query = format!(
+        "{UNDERLYING_RELATIONS} select conrelid::regclass::text from pg_constraint \
+         where confrelid in (table underlying) and confdeltype in ('c', 'n', 'd') \
+         and {has_other_rows} order by 1 limit 1"
+    );
+
+    let Some(row) = session.query(query, &[&table.to_string()])?.pop() else {
+        return Ok(());
+    };
+    let referencing = row.try_get(0).map_err(|error| session.failed(&error))?;
+    Err(session.refuses(cascade_refusal(referencing)))
+}
 
 /// The changes of one load. In the statements, `t` is a row of the table, and `s` a staged one.
 pub(super) struct Changes<'a> {
@@ -33,7 +66,10 @@ pub(super) struct Changes<'a> {
 impl Changes<'_> {
     /// Creates the table or its new columns, and changes its rows.
     pub(super) fn make(&self, session: &Session, rows: StagedRows) -> Result<(), EngineError> {
-        self.check_foreign_keys(session)?;
+        if let Some(scope) = self.delete_scope() {
+            check_cascades(session, self.table, scope)?;
+        }
+
         let table = self.table;
         let column = |column: &NewColumn| format!("{} {}", quote_name(&column.name), column.ty);
         let mut new = self
@@ -78,21 +114,18 @@ impl Changes<'_> {
         Ok(())
     }
 
-    /// Refuses to delete rows and add them again if the server would then delete or change rows of another table.
-    fn check_foreign_keys(&self, session: &Session) -> Result<(), EngineError> {
-        if self.target.is_none() || *self.mode == WriteMode::Append || self.is_in_place() {
-            return Ok(());
+    /// The rows that this mode deletes in order to insert them again.
+    fn delete_scope(&self) -> Option<DeleteScope> {
+        let target = self.target?;
+        match self.mode {
+            WriteMode::Append => None,
+            _ if self.is_in_place() => None,
+            // Views, rules and row-level security can hide rows from a `delete`.
+            WriteMode::Replace { by, .. } if by.is_empty() && target.takes_copy => {
+                Some(DeleteScope::AllRows)
+            }
+            _ => Some(DeleteScope::SomeRows),
         }
-        let query = "select conrelid::regclass::text from pg_constraint where confrelid = to_regclass($1) and conrelid <> confrelid \
-                     and confdeltype in ('c', 'n', 'd') order by 1";
-        let Some(other) = session.query(query, &[&self.table.to_string()])?.pop() else {
-            return Ok(());
-        };
-        let other: String = other.try_get(0).map_err(|error| session.failed(&error))?;
-        Err(session.refuses(format!(
-            "this mode deletes rows and adds them again, so a foreign key with `on delete` would delete or change rows of the table \
-             `{other}`; write `mode=merge`, with a unique key of the table as the `@key` of the contract"
-        )))
     }
 
     /// Whether a `merge` changes the rows that the table has already.

@@ -1,6 +1,7 @@
 //! Compares the columns of a sink with those of its table.
 
 use super::catalog::{Relation, TableColumn};
+use crate::json::is_json_list;
 use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
 use runi_model::sql::quote_name;
 use serde::{Deserialize, Serialize};
@@ -10,14 +11,45 @@ use serde::{Deserialize, Serialize};
 pub(super) struct StagedColumn {
     name: String,
     ty: String,
+    /// The element type of a list whose target is an array. Lists are staged as `jsonb`.
+    element: Option<String>,
 }
 
 impl StagedColumn {
-    pub(super) fn new(field: &Field) -> Result<Self, String> {
+    pub(super) fn new(field: &Field, target: Option<&Relation>) -> Result<Self, String> {
         let name = field.name().clone();
-        let ty = sql_type(field.data_type()).map_err(|why| format!("column `{name}`: {why}"))?;
-        Ok(Self { name, ty })
+        let sql_type = |ty| sql_type(ty).map_err(|why| format!("column `{name}`: {why}"));
+        let mut columns = target.iter().flat_map(|target| &target.columns);
+        let is_array = columns.any(|column| column.name == name && column.is_array);
+
+        let ty = sql_type(field.data_type())?;
+        let element = match field.data_type() {
+            DataType::List(item) if is_array => Some(sql_type(item.data_type())?),
+            _ => None,
+        };
+        Ok(Self { name, ty, element })
     }
+
+    /// The field as it is staged. JSON elements of an array are staged as their text, which keeps
+    /// `"1"` distinct from `1`, and the JSON `null` from the SQL null.
+    pub(super) fn staged_field(&self, field: &Field) -> Field {
+        if self.element.is_some() && is_json_list(field.data_type()) {
+            field
+                .clone()
+                .with_data_type(DataType::new_list(DataType::Utf8, true))
+        } else {
+            field.clone()
+        }
+    }
+}
+
+/// How a staged value gets the type of the target.
+enum Conversion {
+    Cast,
+    /// A list with this element type becomes an array.
+    ListToArray(String),
+    /// A `json` value becomes an array. The named SQL function extracts its elements.
+    JsonToArray(&'static str),
 }
 
 /// A column of the sink, and what it is in the target.
@@ -29,7 +61,9 @@ pub(super) struct NewColumn {
     pub(super) ty: String,
     /// Whether the target does not have it yet.
     pub(super) is_new: bool,
-    is_array: bool,
+    conversion: Conversion,
+    /// Whether the target stores floats, possibly in a domain or an array.
+    is_float: bool,
 }
 
 /// # Errors
@@ -64,10 +98,15 @@ pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), Stri
     for TableColumn { name, .. } in target
         .columns
         .iter()
-        .filter(|column| column.base == "timestamp" && !column.is_array)
+        .filter(|column| column.scalar == "timestamp")
     {
-        if let Ok(DataType::Timestamp(_, Some(zone))) =
-            schema.field_with_name(name).map(Field::data_type)
+        let scalar = schema
+            .field_with_name(name)
+            .map(|field| match field.data_type() {
+                DataType::List(item) => item.data_type(),
+                other => other,
+            });
+        if let Ok(DataType::Timestamp(_, Some(zone))) = scalar
             && !["UTC", "Etc/UTC", "+00:00"].contains(&&**zone)
         {
             return Err(format!(
@@ -82,15 +121,28 @@ pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), Stri
 impl NewColumn {
     fn new(staged: &StagedColumn, target: Option<&Relation>) -> Result<Self, String> {
         let (name, own) = (staged.name.clone(), staged.ty.clone());
-        let Some(column) =
-            target.and_then(|target| target.columns.iter().find(|column| column.name == name))
-        else {
+        let column =
+            target.and_then(|target| target.columns.iter().find(|column| column.name == name));
+        let conversion = match (&staged.element, column.filter(|column| column.is_array)) {
+            (Some(element), Some(_)) => Conversion::ListToArray(element.clone()),
+            (Some(_), None) => return Err(format!("the column `{name}` is no longer an array")),
+            (None, Some(array)) if own == "jsonb" && array.has_json() => {
+                Conversion::JsonToArray("jsonb_array_elements")
+            }
+            (None, Some(_)) if own == "jsonb" => {
+                Conversion::JsonToArray("jsonb_array_elements_text")
+            }
+            (None, _) => Conversion::Cast,
+        };
+
+        let Some(column) = column else {
             return Ok(Self {
                 name,
                 ty: own.clone(),
                 own,
                 is_new: true,
-                is_array: false,
+                conversion,
+                is_float: false,
             });
         };
         if column.is_generated {
@@ -103,7 +155,8 @@ impl NewColumn {
             own,
             ty: column.ty.clone(),
             is_new: false,
-            is_array: column.is_array,
+            conversion,
+            is_float: ["float4", "float8"].contains(&column.scalar.as_str()),
         })
     }
 
@@ -117,29 +170,56 @@ impl NewColumn {
     /// The value of a staged row.
     pub(super) fn value(&self, row: &str) -> String {
         let name = format!("{row}.{}", quote_name(&self.name));
-        match self.is_array {
-            true => format!(
-                "case when {name} is not null then array(select jsonb_array_elements_text({name}))::{} end",
-                self.ty
-            ),
-            false if self.own == self.ty => name,
-            false => format!("{name}::{}", self.ty),
-        }
+        let array = match &self.conversion {
+            Conversion::Cast if self.own == self.ty => return name,
+            Conversion::Cast => return format!("{name}::{}", self.ty),
+            Conversion::ListToArray(element) => typed_array(&name, element),
+            Conversion::JsonToArray(elements) => format!("array(select {elements}({name}))"),
+        };
+        format!("case when {name} is not null then {array}::{} end", self.ty)
     }
 
-    /// A query that finds values in the table `rows` which the type of the target would change. `None` if it has all values, or is a float.
+    /// A query that returns a row if the type of the target would change a value in the table
+    /// `rows`. `None` if the type can represent every value.
     pub(super) fn losses(&self, rows: &str) -> Option<String> {
-        let has_all = self.fits()
-            || self.is_array
-            || ["real", "double precision"].contains(&self.ty.as_str());
-        let (name, value) = (quote_name(&self.name), self.value("s"));
-        (!has_all).then(|| {
-            format!(
-                "select from {rows} s where ({value})::{} is distinct from s.{name} limit 1",
-                self.own
-            )
-        })
+        let (sent, stored) = (format!("s.{}", quote_name(&self.name)), self.value("s"));
+        let is_changed = match &self.conversion {
+            Conversion::Cast if self.fits() => return None,
+            Conversion::Cast => self.differs(&sent, &stored, &self.own),
+            Conversion::ListToArray(element) if self.ty == format!("{element}[]") => return None,
+            Conversion::ListToArray(element) => format!(
+                "exists (select from (select unnest({}) as sent, unnest({stored}) as stored) e where {})",
+                typed_array(&sent, element),
+                self.differs("e.sent", "e.stored", element)
+            ),
+            Conversion::JsonToArray(_) => format!("to_jsonb({stored}) is distinct from {sent}"),
+        };
+        Some(format!("select from {rows} s where {is_changed} limit 1"))
     }
+
+    /// The predicate that `stored` does not convert back to `sent`, whose type is `ty`.
+    fn differs(&self, sent: &str, stored: &str, ty: &str) -> String {
+        match ty {
+            // For `char(n)` and `inet`, the output differs from a cast. Sources can return either.
+            "text" => format!("{sent} not in (({stored})::text, concat({stored}))"),
+            // Few types have a direct cast to `jsonb`.
+            "jsonb" => format!("({stored})::text::jsonb is distinct from {sent}"),
+            // A direct cast from a float would itself round, to 6 or 15 digits.
+            _ if self.is_float && ty.starts_with("numeric") => {
+                format!("({stored})::text::numeric is distinct from {sent}")
+            }
+            _ => format!("({stored})::{ty} is distinct from {sent}"),
+        }
+    }
+}
+
+/// Converts the staged `list` to an array of its own element type, which is lossless.
+fn typed_array(list: &str, element: &str) -> String {
+    let value = match element {
+        "bytea" => "decode(e.item, 'hex')".to_owned(),
+        _ => format!("e.item::{element}"),
+    };
+    format!("array(select {value} from jsonb_array_elements_text({list}) e(item))")
 }
 
 /// The type of a new column, as the catalog writes it.

@@ -23,7 +23,7 @@ impl Postgres {
         connection: &str,
         names: &[String],
     ) -> Result<Vec<TableName>, EngineError> {
-        let session = self.0.any_session(connection)?;
+        let session = self.databases.any_session(connection)?;
         let rows = session.query(
             format!("select nspname::text, relname::text {TABLES} order by nspname, relname"),
             &[STATE],
@@ -63,7 +63,7 @@ impl Postgres {
         connection: &str,
         tables: &[TableName],
     ) -> Result<String, EngineError> {
-        let session = self.0.any_session(connection)?;
+        let session = self.databases.any_session(connection)?;
         let tables: Vec<[&String; 2]> = tables
             .iter()
             .map(|table| [&table.schema, &table.name])

@@ -1,6 +1,7 @@
 //! Deletes the rows of a person. Runi decides which they are, so that no value gets into the log of the server.
 
 use super::claim::Claim;
+use super::provenance::traceable_loads;
 use super::session::Session;
 use super::state::{self, STATE};
 use super::{Databases, Table, catalog, literal};
@@ -110,6 +111,7 @@ fn delete(
     session.execute(format!(
         "with gone as (delete from {table} where tableoid = {partition}::oid and ctid = {tuple}::tid returning xmin as added_by) \
          insert into {STATE}.loads (id, target, series, run, rows) select gen_random_uuid(), {target}, '{ERASED}' || number, '', 1 \
-         from gone join {STATE}.loads on loads.xmin = added_by and target = {target}"
+         from gone join ({}) loads on loads.xid = added_by and target = {target}",
+ traceable_loads()
     ))
 }

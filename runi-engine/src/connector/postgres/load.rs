@@ -4,9 +4,10 @@
 //! has already.
 
 use super::catalog::{self, Relation};
-use super::changes::Changes;
+use super::changes::{Changes, DeleteScope, check_cascades};
 use super::columns::{self, StagedColumn};
 use super::erase::ERASED;
+use super::provenance::{appended_by, xid_of_append};
 use super::session::{Session, StagedRows};
 use super::state::{self, MASK_KEY, Position, STATE};
 use super::{Table, literal};
@@ -222,34 +223,54 @@ impl Load {
         let decided = batch.decide(&self.sink, &self.mode, self.again, found);
         match decided.map_err(|why| EngineError::sink(&self.sink, why))? {
             Decision::Skip => self.is_unchanged = true,
-            Decision::ReplaceLast => self.replaces = last.map(|(_, earlier)| earlier),
+            Decision::ReplaceLast => {
+                if let Some((_, earlier)) = last {
+                    self.replaces = Some(self.replaceable(session, earlier)?);
+                }
+            }
             Decision::Write => {}
         }
-        if let Some(earlier) = self.replaces {
-            let erased = format!(
-                "select count(*) from {STATE}.loads where target = $1 and series = '{ERASED}{}'",
-                earlier.number
-            );
-            let count = format!(
-                "select count(*) + ({erased}) from {} where {}",
-                self.table,
-                of_load(earlier)
-            );
-            let count = session.query(count, &[&self.table.to_string()])?;
-            let count: i64 = count
-                .first()
-                .map_or(Ok(0), |row| row.try_get(0))
-                .map_err(failed)?;
-            if count != earlier.rows && !self.again {
-                let why = "the rows that the last run has added cannot be replaced, because somebody has changed them; remove these rows and run \
-                           with";
-                return Err(EngineError::sink(
-                    &self.sink,
-                    format!("{why} `--rerun={}`", self.sink),
-                ));
-            }
-        }
         Ok(())
+    }
+
+    /// Counts the rows that provably belong to an earlier load. Fails if they are not all of its
+    /// rows, unless the user has confirmed that the others are gone.
+    fn replaceable(&self, session: &Session, earlier: Earlier) -> Result<Earlier, EngineError> {
+        let (table, number) = (&self.table, earlier.number);
+        let found = session.count(
+            format!("select count(*) from {table} where {}", appended_by(number)),
+            &[],
+        )?;
+        let erased = session.count(
+            format!("select count(*) from {STATE}.loads where target = $1 and series = $2"),
+            &[&table.to_string(), &format!("{ERASED}{number}")],
+        )?;
+
+        let expected = earlier.rows - erased;
+        if found != expected && !self.again {
+            let why = format!(
+                "cannot identify the rows to replace (expected {expected}, found {found}), because \
+                 they were changed or restored from a dump; delete the rows of this interval or \
+                 batch yourself, then add them with `--rerun={}`",
+                self.sink
+            );
+            return Err(EngineError::sink(&self.sink, why));
+        }
+
+        // After a wraparound, unrelated rows can have the same transaction ID.
+        let rows = if found <= expected { found } else { 0 };
+        Ok(Earlier { number, rows })
+    }
+
+    /// Deletes the rows that [`Self::replaceable`] counted. They may have changed since.
+    fn delete_replaced(&self, session: &Session, earlier: Earlier) -> Result<(), EngineError> {
+        let rows = format!("{} where {}", self.table, appended_by(earlier.number));
+        if session.count(format!("select count(*) from {rows}"), &[])? != earlier.rows {
+            return Err(session.refuses("the rows to replace have changed; run again".to_owned()));
+        }
+
+        check_cascades(session, &self.table, DeleteScope::SomeRows)?;
+        session.execute(format!("delete from {rows}"))
     }
 
     /// The numbers of the last load of the table, and of the last one in this series.
@@ -306,10 +327,11 @@ impl Load {
             if self.last(session)?.0 != self.before {
                 return Ok(Ending::refused(CHANGED));
             }
-            if let Some(earlier) = self.replaces {
-                session.execute(format!("delete from {table} where {}", of_load(earlier)))?;
+            if let Some(earlier) = self.replaces.filter(|earlier| earlier.rows > 0) {
+                self.delete_replaced(session, earlier)?;
             }
         }
+
         let target = target.as_ref();
         let columns =
             columns::compare(&self.columns, target).map_err(|why| session.refuses(why))?;
@@ -321,13 +343,18 @@ impl Load {
             columns: &columns,
         }
         .make(session, rows)?;
+
+        let xid = match self.mode {
+            WriteMode::Append => xid_of_append(session, table, self.rows)?,
+            _ => "null",
+        };
         let text = |value: &Option<String>| {
             value
                 .as_ref()
                 .map_or("null".to_owned(), |text| literal(text))
         };
         session.execute(format!(
-            "insert into {STATE}.loads (id, target, series, inputs, scenario, run, rows) values ('{}', {}, '{}', {}, {}, {}, {})",
+            "insert into {STATE}.loads (id, target, series, inputs, scenario, run, rows, xid) values ('{}', {}, '{}', {}, {}, {}, {}, {xid})",
             self.id,
             literal(&table.to_string()),
             self.series,
@@ -343,13 +370,4 @@ impl Load {
         session.execute("set constraints all immediate")?;
         Ok(Ending::Published)
     }
-}
-
-/// The condition for the rows of a load. A transaction marks all rows that it adds with the same number, also that in the log. Each savepoint
-/// starts a new number, so there must be none inside of a load.
-fn of_load(earlier: Earlier) -> String {
-    format!(
-        "xmin = (select xmin from {STATE}.loads where number = {})",
-        earlier.number
-    )
 }

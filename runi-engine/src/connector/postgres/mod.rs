@@ -10,9 +10,11 @@ mod columns;
 mod definition;
 mod erase;
 mod load;
+mod provenance;
 mod read;
 mod replication;
 mod session;
+mod snapshot;
 mod state;
 mod stream;
 mod transaction;
@@ -24,11 +26,11 @@ use crate::error::EngineError;
 use crate::run::SecretOrigins;
 use crate::sink::{Ending, SinkSpec};
 use crate::source::{OpenSource, ReadOptions, SourceSpec};
-use read::Snapshot;
 use runi_model::ir::{Format, Location, TableName, database};
 use runi_model::sql::literal;
 use runi_model::sql::quote_name;
 use session::Session;
+use snapshot::Snapshot;
 use state::STATE;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -46,15 +48,17 @@ pub struct Login {
 
 /// The databases of an environment.
 #[derive(Debug)]
-pub struct Postgres(Arc<Databases>);
+pub struct Postgres {
+    databases: Arc<Databases>,
+    /// By connection. All sources that a run has open at the same time see the same rows.
+    snapshots: InUse<String, Snapshot>,
+}
 
 #[derive(Debug)]
 struct Databases {
     logins: BTreeMap<String, Login>,
     secrets: SecretOrigins,
     root: PathBuf,
-    /// All sources that are open at the same time see the same rows.
-    snapshots: InUse<String, Snapshot>,
     /// The connections that hold claims, by name.
     holders: InUse<String, Session>,
     /// By connection and run.
@@ -65,14 +69,17 @@ impl Postgres {
     /// `logins` are by the name of their connection. `root` is the workspace.
     #[must_use]
     pub fn new(logins: BTreeMap<String, Login>, secrets: SecretOrigins, root: PathBuf) -> Self {
-        Self(Arc::new(Databases {
+        let databases = Arc::new(Databases {
             logins,
             secrets,
             root,
-            snapshots: Mutex::default(),
             holders: Mutex::default(),
             transactions: Mutex::default(),
-        }))
+        });
+        Self {
+            databases,
+            snapshots: Mutex::default(),
+        }
     }
 }
 
@@ -119,12 +126,6 @@ impl Databases {
             .transpose()?;
         Session::open(login, password, action, address)
     }
-
-    fn snapshot(&self, connection: &str, address: &str) -> Result<Arc<Snapshot>, EngineError> {
-        in_use(&self.snapshots, connection.to_owned(), || {
-            Snapshot::take(self.session(connection, "read", address)?)
-        })
-    }
 }
 
 /// The connection and the table of an address such as `postgres://host/database/schema.table`.
@@ -154,14 +155,26 @@ impl std::fmt::Display for Table {
 }
 
 impl Connector for Postgres {
+    fn for_run(&self) -> Option<Arc<dyn Connector>> {
+        Some(Arc::new(Self {
+            databases: Arc::clone(&self.databases),
+            snapshots: Mutex::default(),
+        }))
+    }
+
     fn read(
         &self,
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
     ) -> Result<OpenSource, EngineError> {
         let (connection, table) = parts(spec.location)?;
-        let snapshot = self.0.snapshot(connection, &spec.location.path)?;
-        let more = || self.0.session(connection, "read", &spec.location.path);
+        let more = || {
+            self.databases
+                .session(connection, "read", &spec.location.path)
+        };
+        let snapshot = in_use(&self.snapshots, connection.to_owned(), || {
+            Snapshot::take(more()?)
+        })?;
         read::open(spec, &table, &snapshot, &more, options)
     }
 
@@ -172,7 +185,7 @@ impl Connector for Postgres {
     ) -> Result<Box<dyn ChangeFeed>, EngineError> {
         let (connection, table) = parts(spec.location)?;
         Ok(Box::new(replication::Feed::open(
-            &self.0,
+            &self.databases,
             connection,
             table,
             &spec.location.path,
@@ -182,16 +195,18 @@ impl Connector for Postgres {
 
     fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
         let (connection, table) = parts(spec.location)?;
-        write::open(spec, connection, table, &self.0)
+        write::open(spec, connection, table, &self.databases)
     }
 
     fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        transaction::publish_all(plans, &self.0)
+        transaction::publish_all(plans, &self.databases)
     }
 
     fn position(&self, target: &Target<'_>, _: &str) -> Result<Option<Vec<u8>>, EngineError> {
         let (connection, table) = parts(target.location)?;
-        let session = self.0.session(connection, "read", &target.location.path)?;
+        let session = self
+            .databases
+            .session(connection, "read", &target.location.path)?;
         state::position(
             &session,
             &table,
@@ -208,7 +223,7 @@ impl Connector for Postgres {
     ) -> Result<Found, EngineError> {
         let (connection, table) = parts(target.location)?;
         erase::erase(
-            &self.0,
+            &self.databases,
             connection,
             &target.location.path,
             &table,
@@ -220,7 +235,9 @@ impl Connector for Postgres {
     fn notes(&self, target: &Target<'_>) -> Result<Vec<String>, EngineError> {
         let (connection, table) = parts(target.location)?;
         state::notes(
-            &self.0.session(connection, "read", &target.location.path)?,
+            &self
+                .databases
+                .session(connection, "read", &target.location.path)?,
             &table,
             target.series,
         )
@@ -229,7 +246,9 @@ impl Connector for Postgres {
     fn add_note(&self, target: &Target<'_>, note: &str) -> Result<(), EngineError> {
         let (connection, table) = parts(target.location)?;
         state::add_note(
-            &self.0.session(connection, "write", &target.location.path)?,
+            &self
+                .databases
+                .session(connection, "write", &target.location.path)?,
             &table,
             target.series,
             note,

@@ -3,8 +3,9 @@
 use super::Table;
 use super::catalog::{self, Relation};
 use super::session::{Session, io_error};
+use super::snapshot::{self, Snapshot};
 use crate::connector::{DataFile, ReadAt};
-use crate::error::EngineError;
+use crate::error::{EngineError, StaleSnapshot};
 use crate::source::postgres::{Columns, Encoding};
 use crate::source::{Comparison, OpenSource, ReadOptions, SourceSpec};
 use bytes::{Buf, Bytes, BytesMut};
@@ -30,45 +31,6 @@ const TRAILER: usize = 2;
 /// The number of messages that wait for a reader. A connection waits if there are more.
 const MESSAGES: usize = 32;
 
-/// A transaction whose view of the database other connections share. Dropping it ends the transaction.
-#[derive(Debug)]
-pub(super) struct Snapshot {
-    pub(super) session: Session,
-    id: String,
-    /// The statement with which the other connections get its lock, if it has one.
-    lock: String,
-}
-
-impl Snapshot {
-    pub(super) fn take(session: Session) -> Result<Self, EngineError> {
-        session.execute("begin isolation level repeatable read read only")?;
-        Self::export(session)
-    }
-
-    /// Locks the table first. A table that is rewritten after a snapshot was taken is empty in this snapshot.
-    pub(super) fn of_table(session: Session, table: &Table) -> Result<Self, EngineError> {
-        session.execute(format!("begin isolation level repeatable read read only; lock table {table} in access share mode"))?;
-        // They must not wait behind a statement that waits for this lock. The server would not see this deadlock, and nobody could use the table.
-        Ok(Self {
-            lock: format!("lock table {table} in access share mode nowait;"),
-            ..Self::export(session)?
-        })
-    }
-
-    fn export(session: Session) -> Result<Self, EngineError> {
-        let rows = session.query("select pg_export_snapshot()", &[])?;
-        let id = rows
-            .first()
-            .map_or(Ok(String::new()), |row| row.try_get(0))
-            .map_err(|error| session.failed(&error))?;
-        Ok(Self {
-            session,
-            id,
-            lock: String::new(),
-        })
-    }
-}
-
 /// `more` opens another connection.
 pub(super) fn open(
     spec: &SourceSpec<'_>,
@@ -79,12 +41,16 @@ pub(super) fn open(
 ) -> Result<OpenSource, EngineError> {
     let address = spec.location.path.as_str();
     let Some(mut relation) = catalog::find(&snapshot.session, table)? else {
+        if catalog::exists(&snapshot.session, &table.to_string())? {
+            return Err(EngineError::io("read", address)(StaleSnapshot.into()));
+        }
         return Err(EngineError::NoInput {
             source_name: spec.name.to_owned(),
             pattern: address.to_owned(),
             nearest: None,
         });
     };
+
     let from = if relation.add_deleted(spec) {
         format!("{table}, (select false as {DELETED_FIELD}) as \"runi:row\"")
     } else {
@@ -104,13 +70,13 @@ pub(super) fn open(
     });
     let (expressions, encodings): (Vec<String>, Vec<Encoding>) = sent.unzip();
     columns.has_unique_keys = has_unique_keys(&relation, spec, &columns);
+
     let (bytes, blocks) = catalog::size(&snapshot.session, table)?;
     let queries = queries(&from, &relation, blocks, spec, &expressions.join(", "));
-    let connections = std::thread::available_parallelism()
-        .map_or(1, usize::from)
-        .min(queries.len());
+    let readers = readers(snapshot, &queries, more)?;
+    let connections = readers.len();
     let mut parts = Vec::new();
-    for first in 0..connections {
+    for (first, session) in readers.into_iter().enumerate() {
         let (sender, receiver) = channel(MESSAGES);
         let own = queries
             .iter()
@@ -118,14 +84,10 @@ pub(super) fn open(
             .step_by(connections)
             .cloned()
             .collect();
-        let session = more()?;
-        session.execute(format!(
-            "begin isolation level repeatable read read only; set transaction snapshot '{}'; set local max_parallel_workers_per_gather = 0; {}",
-            snapshot.id, snapshot.lock
-        ))?;
         send(session, own, sender)?;
         parts.push(receiver);
     }
+
     let rows = Rows {
         parts,
         next: 0,
@@ -143,6 +105,36 @@ pub(super) fn open(
         DataFile::fixed(address, bytes, stream),
         options,
     ))
+}
+
+/// Opens at least one connection in the snapshot, and at most one per core and query.
+fn readers(
+    snapshot: &Snapshot,
+    queries: &[String],
+    connect: &dyn Fn() -> Result<Session, EngineError>,
+) -> Result<Vec<Session>, EngineError> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut readers = Vec::new();
+    for query in queries.iter().take(cores) {
+        let reader = connect()?;
+        let is_optional = !readers.is_empty();
+        if is_optional {
+            // Queueing behind DDL that waits for the first reader is a deadlock that the server
+            // cannot detect.
+            reader.execute("set lock_timeout = '1s'")?;
+        }
+
+        match snapshot.import(&reader, query) {
+            Ok(()) => readers.push(reader),
+            Err(EngineError::Io { source, .. })
+                if is_optional && source.kind() == io::ErrorKind::ResourceBusy =>
+            {
+                break;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(readers)
 }
 
 /// Whether the table has a unique index for each key of the contract.
@@ -164,7 +156,7 @@ fn has_unique_keys(relation: &Relation, spec: &SourceSpec<'_>, columns: &Columns
         .is_some_and(|contract| contract.unique_columns().all(is_unique))
 }
 
-/// The `copy` statements whose results are the rows.
+/// The queries whose results are the rows.
 fn queries(
     table: &str,
     relation: &Relation,
@@ -172,16 +164,14 @@ fn queries(
     spec: &SourceSpec<'_>,
     columns: &str,
 ) -> Vec<String> {
-    let copy = |part: &str| {
-        format!("copy (select {columns} from {table}{part}) to stdout (format binary)")
-    };
+    let select = |part: &str| format!("select {columns} from {table}{part}");
     let conditions = conditions(relation, spec);
     if !conditions.is_empty() {
         // The database may have an index for them.
-        return vec![copy(&format!(" where {}", conditions.join(" and ")))];
+        return vec![select(&format!(" where {}", conditions.join(" and ")))];
     }
     if blocks <= BLOCKS {
-        return vec![copy("")];
+        return vec![select("")];
     }
     let starts = (0..blocks).step_by(usize::try_from(BLOCKS).unwrap_or(usize::MAX));
     let part = |start: u64| {
@@ -192,7 +182,7 @@ fn queries(
         } else {
             String::new()
         };
-        copy(&format!(" where ctid >= '({start},0)'{end}"))
+        select(&format!(" where ctid >= '({start},0)'{end}"))
     };
     starts.map(part).collect()
 }
@@ -231,7 +221,9 @@ fn send(
 ) -> Result<(), EngineError> {
     let client = session.client();
     session.spawn(async move {
-        for query in queries {
+        let mut queries = queries.into_iter().peekable();
+        while let Some(query) = queries.next() {
+            let query = format!("copy ({query}) to stdout (format binary)");
             let result = async {
                 let mut rows = Box::pin(client.copy_out(&query).await?);
                 let mut message = BytesMut::with_capacity(MESSAGE);
@@ -259,6 +251,14 @@ fn send(
                     return;
                 }
             };
+
+            // A function in a view locks its tables only when it runs.
+            if queries.peek().is_none()
+                && let Err(error) = snapshot::validate(&client).await
+            {
+                let _ = to.send(Err(error)).await;
+                return;
+            }
             if to.send(Ok(Some(last))).await.is_err() || to.send(Ok(None)).await.is_err() {
                 return;
             }

@@ -181,6 +181,14 @@ impl Session {
         })
     }
 
+    /// Runs a query that returns one `bigint`.
+    pub(super) fn count(&self, sql: String, parameters: &[&str]) -> Result<i64, EngineError> {
+        let rows = self.query(sql, parameters)?;
+        rows.first()
+            .map_or(Ok(0), |row| row.try_get(0))
+            .map_err(|error| self.failed(&error))
+    }
+
     /// Sends staged rows to a `copy` statement.
     pub(super) fn copy_in(&self, sql: String, rows: StagedRows) -> Result<(), EngineError> {
         let (client, StagedRows { file, interrupt }) = (Arc::clone(&self.client), rows);

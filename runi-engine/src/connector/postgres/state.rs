@@ -24,7 +24,7 @@ pub(super) fn create(session: &Session, sink: &str) -> Result<(), EngineError> {
          do $$ begin if to_regnamespace('{STATE}') is null then create schema {STATE}; end if; end $$; \
          create table if not exists {STATE}.loads (number bigint generated always as identity primary key, id uuid not null unique, \
          target text not null, series text not null, inputs text, scenario text, run text not null, rows bigint not null, \
-         loaded_at timestamptz not null default now()); \
+         xid xid, loaded_at timestamptz not null default now()); \
          create index if not exists loads_of_series on {STATE}.loads (target, series, number); \
          create table if not exists {STATE}.intervals (series text not null, note text not null, target regclass, primary key (series, note)); \
          create table if not exists {STATE}.positions (target regclass, series text, id bigint not null, position bytea not null, \

@@ -52,6 +52,8 @@ impl Transaction {
         interrupt: &Arc<AtomicBool>,
     ) -> Result<(), EngineError> {
         let session = self.session.about(&load.address);
+        // The subtransaction identifies the rows of this load; see `provenance`.
+        session.execute("savepoint load")?;
         load.compare(&session, batch)?;
         let ending = load.apply(&session, || {
             let file = open_rows(root, load).map_err(EngineError::io("read", &load.file))?;

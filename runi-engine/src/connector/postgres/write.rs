@@ -10,6 +10,7 @@ use super::{Databases, Table, state};
 use crate::connector::{Sink, staged};
 use crate::error::EngineError;
 use crate::sink::{Batch, Published, SinkSpec};
+use arrow::datatypes::{Fields, Schema};
 use runi_model::sql::quote_name;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -54,7 +55,7 @@ pub(super) fn open(
         .schema
         .fields()
         .iter()
-        .map(|field| StagedColumn::new(field))
+        .map(|field| StagedColumn::new(field, target.as_ref()))
         .collect::<Result<Vec<_>, _>>()
         .map_err(refused)?;
     columns::compare(&columns, target.as_ref()).map_err(refused)?;
@@ -71,7 +72,16 @@ pub(super) fn open(
         columns::check_zones(&spec.schema, target).map_err(refused)?;
     }
 
-    let (writer, directory, file) = staged::create(spec, &databases.root)?;
+    let fields: Fields = columns
+        .iter()
+        .zip(spec.schema.fields())
+        .map(|(column, field)| column.staged_field(field))
+        .collect();
+    let staged_spec = SinkSpec {
+        schema: Arc::new(Schema::new(fields)),
+        ..spec.clone()
+    };
+    let (writer, directory, file) = staged::create(&staged_spec, &databases.root)?;
     let load = Load::new(spec, connection, table, columns, file);
     let (databases, interrupt) = (Arc::clone(databases), Arc::clone(&spec.interrupt));
     let mut stage = Stage {

@@ -2,9 +2,12 @@
 
 use crate::calendar;
 use crate::error::EngineError;
+use crate::json;
+use crate::source::JsonText;
 use crate::source::cell::Kind;
-use crate::source::column::{Cells, ParsedColumn, primitive, primitive_of, unsupported};
+use crate::source::column::{Cells, ParsedColumn, RowBits, primitive, primitive_of, unsupported};
 use crate::source::parse::{self, NANOS, POWERS, fits};
+use arrow::array::{ArrayRef, ListBuilder, StringBuilder};
 use arrow::datatypes::{
     ArrowTimestampType, DataType, Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type,
     Int64Type, TimeUnit, TimestampMicrosecondType, TimestampMillisecondType,
@@ -20,7 +23,12 @@ pub(crate) enum Encoding {
     Boolean,
     Numeric,
     Date,
-    Timestamp { has_zone: bool },
+    Timestamp {
+        has_zone: bool,
+    },
+    /// A `json[]` or `jsonb[]`, as a JSON array with the text of each element. This keeps the JSON
+    /// `null` distinct from the SQL null.
+    JsonArray,
 }
 
 /// Dates and times count from 2000-01-01. This is that day, in days since 1970.
@@ -39,6 +47,7 @@ impl Encoding {
     pub(crate) fn fits(self, ty: &DataType) -> bool {
         match self {
             Self::Text => false,
+            Self::JsonArray => json::is_json_list(ty),
             Self::Integer => ty.is_integer(),
             Self::Boolean => *ty == DataType::Boolean,
             Self::Numeric => matches!(ty, DataType::Decimal128(..)),
@@ -55,7 +64,7 @@ impl Encoding {
     pub(super) fn text(self, bytes: &[u8]) -> String {
         let number = || whole(bytes).unwrap_or_default();
         match self {
-            Self::Text => String::from_utf8_lossy(bytes).into_owned(),
+            Self::Text | Self::JsonArray => String::from_utf8_lossy(bytes).into_owned(),
             Self::Integer => number().to_string(),
             Self::Boolean => if bytes == [1] { "t" } else { "f" }.to_owned(),
             Self::Numeric => Numeric::new(bytes).map_or_else(String::new, |number| number.text()),
@@ -89,6 +98,34 @@ impl Encoding {
     }
 }
 
+/// Decodes [`Encoding::JsonArray`]. A multidimensional array is a failure.
+fn json_arrays(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, EngineError> {
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    let mut failures = RowBits::new(cells.rows);
+    for (row, cell) in cells.iter().enumerate() {
+        let elements = serde_json::from_slice::<Vec<Option<String>>>(cell.bytes(cells.data))
+            .ok()
+            .filter(|texts| {
+                texts
+                    .iter()
+                    .flatten()
+                    .all(|text| JsonText::parse(text).is_some())
+            });
+        if elements.is_none() && cell.kind() != Kind::Null {
+            failures.set(row);
+        }
+        lists.append_option(elements);
+    }
+
+    let texts: ArrayRef = Arc::new(lists.finish());
+    let (array, _) =
+        json::convert(&texts, ty).map_err(EngineError::engine("cannot build a list column"))?;
+    Ok(ParsedColumn {
+        array,
+        failures: failures.finish(),
+    })
+}
+
 fn date_text(days: i64, clock: &str) -> String {
     let (year, month, day) = calendar::date(days + EPOCH);
     let (year, era) = if year > 0 {
@@ -106,6 +143,7 @@ pub(in crate::source) fn build(
     cells: &Cells<'_>,
 ) -> Result<ParsedColumn, EngineError> {
     Ok(match ty {
+        DataType::List(_) => json_arrays(ty, cells)?,
         DataType::Int8 => primitive::<Int8Type>(cells, is_binary, integer),
         DataType::Int16 => primitive::<Int16Type>(cells, is_binary, integer),
         DataType::Int32 => primitive::<Int32Type>(cells, is_binary, integer),

@@ -38,7 +38,7 @@ fn a_new_local_timestamp_upgrades_the_protocol_at_any_depth() {
             true,
         ),
         nested,
-        at,
+        at.with_name("x"),
     ];
 
     for column in columns {

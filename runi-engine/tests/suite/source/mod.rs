@@ -12,6 +12,7 @@ use std::path::Path;
 
 mod csv;
 mod deletion_vectors;
+mod delta_as_parquet;
 mod json;
 mod typed;
 

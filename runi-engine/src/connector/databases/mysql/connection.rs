@@ -236,6 +236,7 @@ fn failed(error: Error) -> io::Error {
         (1205, _) => io::Error::other(format!(
             "another session has kept the table or its rows locked for 30 s; {LATER}"
         )),
+        (1412, _) => crate::error::StaleSnapshot.into(),
         (1062 | 1586, _) => refused(DUPLICATE),
         // These name a column or a constraint.
         (1048 | 1364 | 1451 | 1452 | 3819 | 4025, _) | (_, "42") => refused(message),

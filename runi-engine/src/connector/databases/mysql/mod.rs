@@ -236,7 +236,7 @@ impl Session for MySql {
 
     fn follower(&mut self, table: &TableName) -> io::Result<Option<String>> {
         let query = format!(
-            "select table_name from information_schema.referential_constraints where constraint_schema = database() and \
+            "select table_name from information_schema.referential_constraints where \
              unique_constraint_schema = database() and referenced_table_name = {} and delete_rule not in ('NO ACTION', 'RESTRICT')",
             literal(&table.name)
         );

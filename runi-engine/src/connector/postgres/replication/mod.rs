@@ -12,8 +12,9 @@ mod published;
 mod slot;
 mod values;
 
-use super::read::{self, Snapshot};
+use super::read;
 use super::session::Session;
+use super::snapshot::Snapshot;
 use super::{Databases, Table};
 use crate::connector::{Bounds, ChangeFeed, Changes, Cursor, Included, Next};
 use crate::error::EngineError;

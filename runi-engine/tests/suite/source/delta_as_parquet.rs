@@ -1,0 +1,96 @@
+//! A Parquet source rejects the data files of a Delta table, on disk and in an object store.
+
+use super::try_read;
+use runi_engine::connector::{StoreSettings, configure_stores};
+use runi_engine::source::ReadOptions;
+use runi_model::ir::{Format, Location};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use tempfile::tempdir;
+use url::Url;
+
+const FILES: [&str; 3] = [
+    "lake/t/_delta_log/00000000000000000000.json",
+    "lake/t/day=1/a.parquet",
+    "lake/t2/day=1/b.parquet",
+];
+
+fn assert_only_delta_is_rejected(root: &Path, prefix: &str) {
+    // The files are empty, so a source that accepts them fails later and names the file.
+    for (path, expected) in [
+        ("lake/t", "`type=delta`"),
+        ("lake/t/", "`type=delta`"),
+        ("lake", "`type=delta`"),
+        ("lake/t/day=1", "`type=delta`"),
+        ("lake/t/day=1/*.parquet", "`type=delta`"),
+        ("lake/t/*/*.parquet", "`type=delta`"),
+        ("**/*.parquet", "`type=delta`"),
+        ("lake/t2", "day=1/b.parquet"),
+        ("lake/t2/day=1", "day=1/b.parquet"),
+        ("lake/**/b*", "day=1/b.parquet"),
+    ] {
+        let location = Location::new(format!("{prefix}{path}"), Format::parquet());
+        let error = try_read(root, &location, None, ReadOptions::default()).unwrap_err();
+        assert!(error.contains(expected), "{path}: {error}");
+    }
+}
+
+#[test]
+fn on_disk() {
+    let root = tempdir().unwrap();
+    for file in FILES.map(|file| root.path().join(file)) {
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "").unwrap();
+    }
+
+    assert_only_delta_is_rejected(root.path(), "");
+}
+
+/// Answers S3's `ListObjectsV2` with [`FILES`], and any other request with 404.
+fn s3_response(target: &str) -> String {
+    if !target.contains("list-type=2") {
+        return "HTTP/1.0 404 Not Found\r\n\r\n".to_owned();
+    }
+
+    let url = Url::parse(&format!("http://localhost{target}")).unwrap();
+    let (_, prefix) = url
+        .query_pairs()
+        .find(|(name, _)| name == "prefix")
+        .unwrap_or_default();
+    let mut response = "HTTP/1.0 200 OK\r\n\r\n<ListBucketResult>".to_owned();
+    for key in FILES.iter().filter(|key| key.starts_with(&*prefix)) {
+        response += &format!(
+            "<Contents><Key>{key}</Key><Size>0</Size>\
+             <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        );
+    }
+    response + "</ListBucketResult>"
+}
+
+#[test]
+fn in_an_object_store() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map(Result::unwrap) {
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let response = s3_response(head[0].split(' ').nth(1).unwrap());
+            stream.write_all(response.as_bytes()).unwrap();
+        }
+    });
+    let settings = [
+        ("AWS_ENDPOINT", endpoint.as_str()),
+        ("AWS_ALLOW_HTTP", "true"),
+        ("AWS_SKIP_SIGNATURE", "true"),
+    ];
+    configure_stores(StoreSettings {
+        values: settings
+            .map(|(name, value)| (name.into(), value.into()))
+            .into(),
+        ..StoreSettings::default()
+    });
+
+    assert_only_delta_is_rejected(tempdir().unwrap().path(), "s3://bucket/");
+}
