@@ -95,6 +95,7 @@ impl Client {
                     herd,
                     name,
                     value: VALUE.to_vec().into(),
+                    force: false,
                 })
                 .await
                 .map(drop),

@@ -17,7 +17,7 @@ use tonic::Status;
 use zeroize::Zeroizing;
 
 /// Who has set a secret that the cluster has generated.
-pub(crate) const GENERATED: &str = "the cluster";
+const GENERATED: &str = "the cluster";
 /// How a reference to a secret begins.
 const SCHEME: &str = "secret://";
 /// The scope that stands for the herd of the scenario.
@@ -38,62 +38,105 @@ pub(crate) fn secret_scope<'r>(reference: &'r str, own: &'r str) -> Option<(&'r 
     Some((if scope == OWN_SCOPE { own } else { scope }, name))
 }
 
+/// A requested change to one secret.
+#[derive(Clone, Copy)]
+pub(crate) enum SecretChange<'v> {
+    /// Stores a value that the caller supplies.
+    Set(&'v [u8]),
+    /// Generates a key, unless the secret already exists.
+    GenerateIfMissing,
+    /// Replaces a generated key with a new one.
+    Rotate,
+    Remove,
+}
+
+/// Rejects a change that does not apply to the `current` secret, or that would destroy a generated
+/// key without `force`. Nobody has a copy of such a key, so rows encrypted with it would be lost.
+fn check_change(
+    path: &str,
+    current: Option<&StoredSecret>,
+    change: SecretChange<'_>,
+    force: bool,
+) -> Result<(), Status> {
+    let owner = current.map(|secret| secret.changed_by.as_str());
+
+    match (change, owner) {
+        (SecretChange::Rotate | SecretChange::Remove, None) => {
+            Err(Status::not_found(format!("there is no secret `{path}`")))
+        }
+        (SecretChange::GenerateIfMissing, Some(_)) => Err(Status::already_exists(format!(
+            "the secret `{path}` already exists"
+        ))),
+        (_, Some(GENERATED)) if !force => Err(Status::failed_precondition(format!(
+            "`{path}` is a generated key: without it, nobody can decrypt the earlier rows that were \
+             encrypted with it, and masked values differ from earlier ones; use `--force` if you \
+             want this"
+        ))),
+        (SecretChange::Rotate, Some(owner)) if owner != GENERATED => {
+            Err(Status::failed_precondition(format!(
+                "`{owner}` has set `{path}`, so the cluster cannot rotate it; use `runi cluster secret set {path}`"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Cluster {
-    /// Stores a random value as a new version.
-    pub(crate) async fn generate_secret(
+    /// The only write path for secrets. Returns the new version, or the one that was removed.
+    ///
+    /// The write is conditional on the revision that [`check_change`] saw, so a key that is
+    /// generated concurrently cannot bypass the check.
+    pub(crate) async fn change_secret(
         &self,
         herd: &str,
         name: &str,
+        change: SecretChange<'_>,
+        force: bool,
         by: &str,
     ) -> Result<Secret, Status> {
-        let value = Zeroizing::new(URL_SAFE_NO_PAD.encode(*random::<32>()?));
-        self.set_secret(herd, name, value.as_bytes(), GENERATED, by)
-            .await
+        let (key, path) = (secret_key(herd, name), format!("{herd}/{name}"));
+        let (current, revision) = json::<StoredSecret>(&self.barn, &key)?.unzip();
+        check_change(&path, current.as_ref(), change, force)?;
+
+        let version = current.as_ref().map_or(0, |secret| secret.version) + 1;
+        let label = Label {
+            herd,
+            name,
+            version,
+        };
+        let next = match change {
+            SecretChange::Set(value) => Some(self.seal(label, value, by)?),
+            SecretChange::GenerateIfMissing | SecretChange::Rotate => {
+                let value = Zeroizing::new(URL_SAFE_NO_PAD.encode(*random::<32>()?));
+                Some(self.seal(label, value.as_bytes(), GENERATED)?)
+            }
+            SecretChange::Remove => None,
+        };
+
+        let transaction = Transaction::default().require(&key, revision.unwrap_or(0));
+        let (transaction, verb) = match &next {
+            Some(secret) => (transaction.put(&key, encode(secret)?), "stored"),
+            None => (transaction.remove(&key), "removed"),
+        };
+        let action = format!("{verb} the secret `{path}`");
+        let transaction = record_for(only(herd), transaction, by, action)?;
+        let outcome = self.barn.commit(transaction).await?;
+
+        match next.or(current) {
+            Some(secret) if outcome.committed => Ok(described(herd, name, secret)),
+            _ => Err(Status::aborted(format!(
+                "`{path}` was changed at the same time; try again"
+            ))),
+        }
     }
 
-    /// Stores a secret as a new version. `owner` knows the value, and `by` has asked for this.
-    pub(crate) async fn set_secret(
-        &self,
-        herd: &str,
-        name: &str,
-        value: &[u8],
-        owner: &str,
-        by: &str,
-    ) -> Result<Secret, Status> {
-        let key = secret_key(herd, name);
-        let known = json::<StoredSecret>(&self.barn, &key)?;
-        let (version, revision) =
-            known.map_or((0, 0), |(stored, revision)| (stored.version, revision));
-        let version = version + 1;
-        let sealed = self.vault.seal(
-            Label {
-                herd,
-                name,
-                version,
-            },
-            value,
-        )?;
-        let stored = StoredSecret {
-            version,
+    fn seal(&self, label: Label<'_>, value: &[u8], owner: &str) -> io::Result<StoredSecret> {
+        Ok(StoredSecret {
+            version: label.version,
             changed: SystemTime::now(),
             changed_by: owner.to_owned(),
-            sealed: STANDARD.encode(sealed),
-        };
-        let transaction = Transaction::default()
-            .require(&key, revision)
-            .put(&key, encode(&stored)?);
-        let transaction = record_for(
-            only(herd),
-            transaction,
-            by,
-            format!("stored the secret `{herd}/{name}`"),
-        )?;
-        if !self.barn.commit(transaction).await?.committed {
-            return Err(Status::aborted(format!(
-                "`{herd}/{name}` was changed at the same time; try again"
-            )));
-        }
-        Ok(described(herd, name, stored))
+            sealed: STANDARD.encode(self.vault.seal(label, value)?),
+        })
     }
 
     /// All secrets of a herd, or of all herds, without their values.
@@ -151,7 +194,15 @@ impl Cluster {
             let mut value = self.secret_value(herd, name)?;
             if value.is_none() && *is_created {
                 // If somebody else has created it at the same time, theirs counts.
-                let _ = self.generate_secret(herd, name, GENERATED).await;
+                let _ = self
+                    .change_secret(
+                        herd,
+                        name,
+                        SecretChange::GenerateIfMissing,
+                        false,
+                        GENERATED,
+                    )
+                    .await;
                 value = self.secret_value(herd, name)?;
             }
             let Some(value) = value else {
@@ -172,5 +223,37 @@ fn described(herd: &str, name: &str, stored: StoredSecret) -> Secret {
         version: stored.version,
         changed: Some(stored.changed.into()),
         changed_by: stored.changed_by,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SecretChange::{GenerateIfMissing, Remove, Rotate, Set};
+    use super::*;
+
+    fn is_allowed(owner: &str, change: SecretChange<'_>, force: bool) -> bool {
+        let current = StoredSecret {
+            version: 1,
+            changed: SystemTime::now(),
+            changed_by: owner.to_owned(),
+            sealed: String::new(),
+        };
+        check_change("crm/key", Some(&current), change, force).is_ok()
+    }
+
+    #[test]
+    fn destroying_a_generated_key_requires_force() {
+        for change in [Set(b"other"), Rotate, Remove] {
+            assert!(!is_allowed(GENERATED, change, false));
+            assert!(is_allowed(GENERATED, change, true));
+        }
+        assert!(is_allowed("ada", Set(b"other"), false));
+    }
+
+    #[test]
+    fn a_starting_run_never_overwrites_a_secret() {
+        for owner in [GENERATED, "ada"] {
+            assert!(!is_allowed(owner, GenerateIfMissing, true));
+        }
     }
 }

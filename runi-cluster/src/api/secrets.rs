@@ -2,22 +2,10 @@
 
 use super::people::ClusterService;
 use super::{Answer, caller};
-use crate::access::Caller;
-use crate::audit::{only, record_for};
-use crate::barn::Transaction;
-use crate::records::secret_key;
-use crate::secrets::GENERATED;
+use crate::secrets::SecretChange;
 use runi_api::v1 as api;
 use runi_lang::workspace::Permission;
 use tonic::{Request, Response, Status};
-
-/// Why a generated secret is not replaced at once.
-fn lost(herd: &str, name: &str) -> String {
-    format!(
-        "with another value of `{herd}/{name}`, nobody can decrypt the earlier rows that were encrypted with it, and masked values differ \
-         from earlier ones; use `--force` if you want this"
-    )
-}
 
 impl ClusterService {
     pub(super) async fn store_secret(
@@ -25,7 +13,12 @@ impl ClusterService {
         request: Request<api::SetSecretRequest>,
     ) -> Answer<api::Secret> {
         let caller = caller(&request)?;
-        let api::SetSecretRequest { herd, name, value } = request.into_inner();
+        let api::SetSecretRequest {
+            herd,
+            name,
+            value,
+            force,
+        } = request.into_inner();
         let is_name = |text: &str| {
             !text.is_empty()
                 && text
@@ -42,31 +35,12 @@ impl ClusterService {
             .await?;
         let secret = self
             .0
-            .set_secret(&herd, &name, &value, &caller.name, &caller.name)
+            .change_secret(&herd, &name, SecretChange::Set(&value), force, &caller.name)
             .await?;
         // After a commit, this member knows all earlier changes without asking the others.
         Ok(self
             .unknown_herds(&caller, std::slice::from_ref(&herd))?
             .answer(secret))
-    }
-
-    /// The secret, if the caller may change the secrets of its herd.
-    async fn known_secret(
-        &self,
-        caller: &Caller,
-        herd: &str,
-        name: &str,
-    ) -> Result<api::Secret, Status> {
-        self.0
-            .require(caller, Permission::WriteSecrets, herd)
-            .await?;
-        self.0.barn.catch_up().await?;
-        let known = self
-            .0
-            .secrets(herd)?
-            .into_iter()
-            .find(|secret| secret.name == name);
-        known.ok_or_else(|| Status::not_found(format!("there is no secret `{herd}/{name}`")))
     }
 
     pub(super) async fn replace_secret(
@@ -75,20 +49,15 @@ impl ClusterService {
     ) -> Answer<api::Secret> {
         let caller = caller(&request)?;
         let api::RotateSecretRequest { herd, name, force } = request.into_inner();
-        let secret = self.known_secret(&caller, &herd, &name).await?;
-        if secret.changed_by != GENERATED {
-            let by = &secret.changed_by;
-            let message = format!(
-                "`{by}` has set `{herd}/{name}`, so only people know its next value; use `runi cluster secret set {herd}/{name}`"
-            );
-            return Err(Status::failed_precondition(message));
-        }
-        if !force {
-            return Err(Status::failed_precondition(lost(&herd, &name)));
-        }
-        Ok(Response::new(
-            self.0.generate_secret(&herd, &name, &caller.name).await?,
-        ))
+        self.0
+            .require(&caller, Permission::WriteSecrets, &herd)
+            .await?;
+
+        self.0.barn.catch_up().await?;
+        self.0
+            .change_secret(&herd, &name, SecretChange::Rotate, force, &caller.name)
+            .await
+            .map(Response::new)
     }
 
     pub(super) async fn secrets(
@@ -113,18 +82,14 @@ impl ClusterService {
     ) -> Answer<api::Secret> {
         let caller = caller(&request)?;
         let api::RemoveSecretRequest { herd, name, force } = request.into_inner();
-        let secret = self.known_secret(&caller, &herd, &name).await?;
-        if secret.changed_by == GENERATED && !force {
-            return Err(Status::failed_precondition(lost(&herd, &name)));
-        }
-        let removal = Transaction::default().remove(secret_key(&herd, &name));
-        let removal = record_for(
-            only(&herd),
-            removal,
-            &caller.name,
-            format!("removed the secret `{herd}/{name}`"),
-        )?;
-        self.0.barn.commit(removal).await?;
-        Ok(Response::new(secret))
+        self.0
+            .require(&caller, Permission::WriteSecrets, &herd)
+            .await?;
+
+        self.0.barn.catch_up().await?;
+        self.0
+            .change_secret(&herd, &name, SecretChange::Remove, force, &caller.name)
+            .await
+            .map(Response::new)
     }
 }

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {
     /// Store a secret, or replace its value
-    Set(NameArgs),
+    Set(ReplaceArgs),
     /// Replace a secret that the cluster has generated with a new one
     #[command(
         after_help = "Use `set` for passwords, which must also be changed in the external system.\n\nExamples:\n  runi cluster secret rotate finance/mask-key --force"
@@ -65,12 +65,13 @@ impl SecretCommand {
         let cluster = Cluster::connect()?;
         match self {
             Self::Set(args) => {
-                let (herd, name) = args.parts()?;
-                let value = read_value(&args.name)?;
+                let (herd, name) = args.name.parts()?;
+                let value = read_value(&args.name.name)?;
                 let request = SetSecretRequest {
                     herd,
                     name,
                     value: value.as_bytes().to_vec().into(),
+                    force: args.force,
                 };
                 let secret = cluster.call_and_warn(shell, async |client| {
                     client.set_secret(request.clone()).await

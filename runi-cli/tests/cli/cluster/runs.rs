@@ -111,6 +111,34 @@ fn a_plan_names_changes_and_is_refused_when_it_is_stale() {
 }
 
 #[test]
+fn a_generated_key_is_replaced_or_removed_only_with_force() {
+    let space = trades();
+    let root = space.root();
+    let cluster = Cluster::start(root);
+    cluster.text(root, &["apply", "--wait"]);
+    let list = || cluster.text(root, &["cluster", "secret", "list", "--format", "json"]);
+    let change = |arguments: &[&str]| {
+        let value = std::fs::File::open(space.path("Runi.toml")).unwrap();
+        cluster
+            .command(root, arguments)
+            .stdin(value)
+            .output()
+            .unwrap()
+    };
+    let generated = list();
+
+    for verb in ["set", "rotate", "remove"] {
+        let output = change(&["cluster", "secret", verb, "finance/mask-key"]);
+        assert_eq!(output.status.code(), Some(1), "{verb}");
+        assert!(errors(&output).contains("is a generated key"), "{verb}");
+        assert_eq!(list(), generated, "{verb}");
+    }
+
+    let forced = change(&["cluster", "secret", "set", "finance/mask-key", "--force"]);
+    assert!(errors(&forced).contains("version 2"), "{}", errors(&forced));
+}
+
+#[test]
 fn secrets_come_from_the_cluster_and_stay_in_memory() {
     const CANARY: &str = "canary-5d1f0c2e9a";
     let space = trades();

@@ -116,6 +116,7 @@ async fn call(mut client: Client, herd: String, kind: &Call) -> Result<Call, Sta
             herd,
             name: "counter".to_owned(),
             value: vec![7].into(),
+            force: false,
         };
         return Ok(Call::Store(Some(
             client.set_secret(request).await?.into_inner().version,
