@@ -1,4 +1,4 @@
-# `promtool test rules alerts.test.yml`: nothing fires while all is well, and then each alert fires once, although two members report it.
+# `promtool test rules alerts.test.yml`: nothing fires while all is well, and then each alert fires once, although two servers report it.
 rule_files:
   - alerts.yml
 
@@ -19,10 +19,10 @@ tests:
       - { series: 'runi_budget_used_ratio{instance="a", herd="h", limit="stop"}', values: 0.8x20 1x20 }
       - { series: 'up{job="runi", instance="c"}', values: 1x20 0x20 }
       # An election is no reason for an alert.
-      - { series: 'runi_member_leads{instance="a"}', values: 1x18 0x22 }
-      - { series: 'runi_member_leads{instance="b"}', values: 0x20 1 0x19 }
+      - { series: 'runi_server_leads{instance="a"}', values: 1x18 0x22 }
+      - { series: 'runi_server_leads{instance="b"}', values: 0x20 1 0x19 }
       - { series: 'runi_agents{instance="a", state="missing"}', values: 0x20 1x20 }
-      - { series: 'runi_member_disk_full{instance="a"}', values: 0x20 1x20 }
+      - { series: 'runi_server_disk_full{instance="a"}', values: 0x20 1x20 }
       - { series: 'runi_telemetry_messages_total{instance="a", outcome="sent"}', values: 0+1x41 }
       - { series: 'runi_telemetry_messages_total{instance="a", outcome="dropped"}', values: 0x20 1+1x20 }
     promql_expr_test:
@@ -39,8 +39,8 @@ tests:
           - { labels: '{alertname="RuniRunsWait"}', value: 1 }
           - { labels: '{alertname="RuniBudgetWarning"}', value: 1 }
           - { labels: '{alertname="RuniBudgetUsedUp"}', value: 1 }
-          - { labels: '{alertname="RuniMemberUnreachable"}', value: 1 }
+          - { labels: '{alertname="RuniServerUnreachable"}', value: 1 }
           - { labels: '{alertname="RuniNoLeader"}', value: 1 }
-          - { labels: '{alertname="RuniMachineMissing"}', value: 1 }
+          - { labels: '{alertname="RuniNodeMissing"}', value: 1 }
           - { labels: '{alertname="RuniDiskFull"}', value: 1 }
           - { labels: '{alertname="RuniTelemetryDropped"}', value: 1 }

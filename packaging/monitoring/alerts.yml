@@ -1,4 +1,4 @@
-# Alerts for Prometheus. All members have the same series of herds, so `max without (instance)` leaves one of each.
+# Alerts for Prometheus. All servers have the same series of herds, so `max without (instance)` leaves one of each.
 groups:
   - name: runi-herds
     rules:
@@ -47,34 +47,34 @@ groups:
           description: "Raise `stop` in `[budget]` of its file, and use `runi apply`."
   - name: runi-cluster
     rules:
-      - alert: RuniMemberUnreachable
+      - alert: RuniServerUnreachable
         expr: up{job="runi"} == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Prometheus cannot read {{ $labels.instance }}."
-          description: "The member is down, or the token has expired."
+          description: "The server is down, or the token has expired."
       - alert: RuniNoLeader
-        expr: sum without (instance) (runi_member_leads) == 0
+        expr: sum without (instance) (runi_server_leads) == 0
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The cluster has no leader, so no run starts."
-          description: "More than half of its members have to be there."
-      - alert: RuniMachineMissing
+          description: "More than half of its servers have to be there."
+      - alert: RuniNodeMissing
         expr: max without (instance) (runi_agents{state="missing"}) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A machine of the cluster is not connected."
+          summary: "A node of the cluster is not connected."
           description: "`runi cluster status` names it."
       - alert: RuniDiskFull
-        expr: runi_member_disk_full == 1
+        expr: runi_server_disk_full == 1
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} is full."
-          description: "Free some space, and the member goes on by itself."
+          description: "Free some space, and the server goes on by itself."
       - alert: RuniTelemetryDropped
         expr: increase(runi_telemetry_messages_total{outcome="dropped"}[15m]) > 0
         labels: { severity: warning }

@@ -11,5 +11,5 @@ scrape_configs:
     tls_config:
       ca_file: authority.pem
     static_configs:
-      # All members.
+      # All servers.
       - targets: ["127.0.0.1:7411"]

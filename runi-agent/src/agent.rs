@@ -1,12 +1,12 @@
-//! Offers a machine to the cluster, and does what the cluster orders.
+//! Registers the local node with the cluster and executes the leader's orders.
 
-use crate::limits::Limits;
-use crate::places::DataDirectory;
+use crate::cgroups::CgroupHierarchy;
+use crate::mount_plan::DataDirectory;
 use crate::{leftovers, run};
 use runi_api::MAX_MESSAGE;
 use runi_api::v1::agents_client::AgentsClient;
 use runi_api::v1::{
-    self as api, Attempt, AttendRequest, Certificate, RenewRequest, Resources, order,
+    self as api, Attempt, Certificate, RegisterRequest, RenewRequest, Resources, order,
 };
 use runi_http::RetryPolicy;
 use runi_model::lock;
@@ -20,45 +20,45 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct AgentOptions {
     pub name: String,
-    /// The program that runs slices: this one.
+    /// The `runi` executable that is started for each slice.
     pub program: PathBuf,
-    /// The directory for its own files.
+    /// The agent's working directory.
     pub directory: PathBuf,
     /// The directories with the data that scenarios can use.
     pub data: Vec<DataDirectory>,
     pub labels: BTreeMap<String, String>,
-    /// It gets only runs of herds that tolerate all of these.
+    /// Only herds that tolerate all of these taints are scheduled here.
     pub taints: Vec<String>,
     pub capacity: Resources,
-    /// Creates what checks the SQL of scenarios.
+    /// Creates the SQL engine that type-checks scenarios.
     pub engine: fn() -> Arc<dyn SqlEngine>,
 }
 
 /// How an agent reaches the servers of its cluster.
 #[tonic::async_trait]
-pub trait Connections: Send + Sync {
-    /// A connection with the certificate of this machine. The first call opens it.
+pub trait ServerConnector: Send + Sync {
+    /// Creates a lazily connected mTLS channel.
     ///
     /// # Errors
     /// When the address cannot be used.
-    fn connect(&self, address: &str) -> Result<Channel, String>;
+    fn connect(&self, address: &str) -> Result<Channel, runi_api::ConnectError>;
 
     /// Stores the addresses for the next start.
     fn remember(&self, addresses: &[String]);
 
-    /// Uses another certificate from now on. `false` if this machine makes its own.
+    /// Switches to a new certificate. Returns `false` on servers, which issue their own.
     fn renew(&self, certificate: &Certificate) -> bool;
 }
 
-/// How long an agent uses a certificate.
-const RENEWAL: Duration = Duration::from_secs(24 * 3600);
+/// The certificate renewal interval.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 const RECONNECT: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(100)).max_delay(Duration::from_secs(5));
 
-/// Whether a call can succeed if it is repeated, perhaps with another member.
+/// Whether a call can succeed if it is repeated, perhaps with another server.
 pub(crate) fn is_transient(status: &Status) -> bool {
     use Code::{
         AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, PermissionDenied,
@@ -76,30 +76,31 @@ pub(crate) fn is_transient(status: &Status) -> bool {
     )
 }
 
-/// The agent of a machine.
+/// Executes the runs that the leader assigns to the local node.
 pub struct Agent {
-    pub(crate) options: Options,
-    pub(crate) members: Box<dyn Connections>,
-    /// The connections to the members. Any of them passes calls on to the leader. The first one has answered last.
+    pub(crate) options: AgentOptions,
+    pub(crate) connector: Box<dyn ServerConnector>,
+    /// One channel per server, starting with the last one that responded. Any server forwards to
+    /// the leader.
     channels: Mutex<VecDeque<(String, Channel)>>,
-    pub(crate) limits: Limits,
-    /// The runs that are not reported as ended, and how to cancel them.
+    pub(crate) limits: CgroupHierarchy,
+    /// Cancellation handles for the attempts whose results have not been reported yet.
     active: Mutex<HashMap<(String, u32), watch::Sender<bool>>>,
 }
 
 impl Agent {
-    /// `addresses` are those of the members that are known.
+    /// Creates an agent that connects to the servers at `addresses`.
     ///
     /// # Errors
     /// When the directory cannot be written.
     pub fn new(
-        options: Options,
-        members: Box<dyn Connections>,
+        options: AgentOptions,
+        connector: Box<dyn ServerConnector>,
         addresses: &[String],
     ) -> std::io::Result<Arc<Self>> {
         std::fs::create_dir_all(options.directory.join("root"))?;
         std::fs::create_dir_all(options.directory.join("artifacts"))?;
-        // After a kill, the sockets of runs are still there.
+        // A killed agent leaves the sockets of its runs behind.
         for file in std::fs::read_dir(&options.directory)?
             .flatten()
             .filter(|file| !file.path().is_dir())
@@ -108,9 +109,9 @@ impl Agent {
         }
         let agent = Self {
             options,
-            members,
+            connector,
             channels: Mutex::default(),
-            limits: Limits::detect(),
+            limits: CgroupHierarchy::detect(),
             active: Mutex::default(),
         };
         leftovers::remove(&agent.options.directory.join("artifacts"), &agent.limits)?;
@@ -118,40 +119,40 @@ impl Agent {
         Ok(Arc::new(agent))
     }
 
-    /// Keeps the connections to known members, and adds those to new ones.
+    /// Keeps the connections to known servers, and adds those to new ones.
     fn connect(&self, addresses: &[String]) {
         let mut channels = lock(&self.channels);
         channels.retain(|(address, _)| addresses.contains(address));
         for address in addresses {
             if !channels.iter().any(|(known, _)| known == address) {
-                match self.members.connect(address) {
+                match self.connector.connect(address) {
                     Ok(channel) => channels.push_back((address.clone(), channel)),
                     Err(error) => {
-                        tracing::warn!(error, "a member of the cluster cannot be reached")
+                        tracing::warn!(%error, "a server of the cluster cannot be reached")
                     }
                 }
             }
         }
     }
 
-    /// Makes a call. If the member cannot answer, the next call goes to another one.
+    /// Makes an RPC. After a transient error, the next call fails over to another server.
     pub(crate) async fn call<T>(
         &self,
         call: impl AsyncFnOnce(&mut AgentsClient<Channel>) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
         let first = lock(&self.channels).front().cloned();
         let (address, channel) =
-            first.ok_or_else(|| Status::unavailable("the cluster has no members"))?;
+            first.ok_or_else(|| Status::unavailable("the cluster has no servers"))?;
         let mut client = AgentsClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-        let answer = call(&mut client).await;
-        if answer.as_ref().is_err_and(is_transient) {
+        let response = call(&mut client).await;
+        if response.as_ref().is_err_and(is_transient) {
             let mut channels = lock(&self.channels);
             // Another call may have moved it already.
             if channels.front().is_some_and(|(first, _)| *first == address) {
                 channels.rotate_left(1);
             }
         }
-        answer.map(Response::into_inner)
+        response.map(Response::into_inner)
     }
 
     /// Which limits the system does not enforce, and why.
@@ -160,18 +161,19 @@ impl Agent {
         &self.limits.unenforced
     }
 
-    /// Serves the cluster until the cluster removes this machine, and returns its answer. Runs go on while the cluster cannot be reached.
+    /// Executes orders until the node is removed from the cluster, and returns the final rejection.
+    /// Runs continue while the cluster is unreachable.
     pub async fn serve(self: Arc<Self>) -> Status {
         let mut backoff = RECONNECT.backoff();
         let mut renewed: Option<Instant> = None;
         loop {
-            if renewed.is_none_or(|renewed| renewed.elapsed() > RENEWAL)
+            if renewed.is_none_or(|renewed| renewed.elapsed() > RENEWAL_INTERVAL)
                 && let Ok(certificate) = self
                     .call(async |client| client.renew(RenewRequest {}).await)
                     .await
             {
                 renewed = Some(Instant::now());
-                if self.members.renew(&certificate) {
+                if self.connector.renew(&certificate) {
                     let addresses: Vec<String> = lock(&self.channels)
                         .drain(..)
                         .map(|(address, _)| address)
@@ -179,7 +181,7 @@ impl Agent {
                     self.connect(&addresses);
                 }
             }
-            match self.attend().await {
+            match self.register().await {
                 Ok(()) => backoff = RECONNECT.backoff(),
                 Err(error) if error.code() == Code::PermissionDenied => return error,
                 Err(error) => tracing::debug!(%error, "the cluster cannot be reached"),
@@ -188,7 +190,7 @@ impl Agent {
         }
     }
 
-    async fn attend(self: &Arc<Self>) -> Result<(), Status> {
+    async fn register(self: &Arc<Self>) -> Result<(), Status> {
         let active = lock(&self.active)
             .keys()
             .map(|(run, number)| Attempt {
@@ -196,7 +198,7 @@ impl Agent {
                 number: *number,
             })
             .collect();
-        let request = AttendRequest {
+        let request = RegisterRequest {
             directories: crate::job::directory_ids(&self.options.data),
             name: self.options.name.clone(),
             capacity: Some(self.options.capacity),
@@ -213,12 +215,12 @@ impl Agent {
                 .collect(),
         };
         let mut orders = self
-            .call(async |client| client.attend(request).await)
+            .call(async |client| client.register(request).await)
             .await?;
-        let end = tokio::time::Instant::now() + RENEWAL;
+        let end = tokio::time::Instant::now() + RENEWAL_INTERVAL;
         // The connection ends after a day, and the next one has a new certificate.
         while let Ok(order) = tokio::time::timeout_at(end, orders.message()).await {
-            // The cluster was there until now, so the next attempt must not wait as long as the last one.
+            // The connection was healthy until now, so reset the backoff.
             let order = order.inspect_err(
                 |error| tracing::debug!(%error, "the connection to the cluster has ended"),
             );
@@ -240,13 +242,13 @@ impl Agent {
                         cancel.send_replace(true);
                     }
                 }
-                Some(order::Order::Members(api::Members { addresses }))
+                Some(order::Order::Servers(api::Servers { addresses }))
                     if !addresses.is_empty() =>
                 {
                     self.connect(&addresses);
-                    self.members.remember(&addresses);
+                    self.connector.remember(&addresses);
                 }
-                Some(order::Order::Members(_)) | None => {}
+                Some(order::Order::Servers(_)) | None => {}
             }
         }
         Ok(())

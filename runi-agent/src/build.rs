@@ -1,8 +1,10 @@
-//! Builds and tests a commit in a slice, because nobody has to trust a repository.
+//! Builds and tests a commit in a sandbox, because repositories are untrusted.
 //!
-//! Such a slice reads one directory. It has no data, no network and no secret, and only what it prints leaves it.
+//! Such a slice reads one directory. It has no data, no network and no secret, and only what it
+//! prints leaves it.
 
 use crate::agent::Agent;
+use crate::error::{CommitBuildError, LaunchError};
 use crate::run::{STATE, spawn};
 use crate::slice::{Mount, NOT_ISOLATED, Slice};
 use runi_api::MAX_MESSAGE;
@@ -19,16 +21,20 @@ const LIMITS: Resources = Resources {
     io: 0,
 };
 /// How long a build may take with its tests.
-const TIME: Duration = Duration::from_secs(15 * 60);
-/// How much of its messages is kept, in bytes.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// How many bytes of error output are kept.
 const MAX_MESSAGES: usize = 16 << 10;
 
 impl Agent {
-    /// Runs a command of Runi in a directory that it cannot change, and returns its standard output.
+    /// Runs a `runi` command in a read-only directory and returns its standard output.
     ///
     /// # Errors
-    /// What the command has printed if it fails, or why it was stopped.
-    pub async fn build(&self, directory: &Path, arguments: Vec<String>) -> Result<Vec<u8>, String> {
+    /// When the command cannot start, fails, or exceeds its time or memory limit.
+    pub async fn build(
+        &self,
+        directory: &Path,
+        arguments: Vec<String>,
+    ) -> Result<Vec<u8>, CommitBuildError> {
         let name = format!(
             "build-{}",
             directory.file_name().unwrap_or_default().to_string_lossy()
@@ -36,8 +42,8 @@ impl Agent {
         let groups = self
             .limits
             .create(&name, &LIMITS)
-            .map_err(|error| format!("cannot limit the build: {error}"))?;
-        // Other systems have no root of their own.
+            .map_err(LaunchError::io("limit the build"))?;
+        // Only Linux gives the slice its own root file system.
         let root = if cfg!(target_os = "linux") {
             Path::new("/input")
         } else {
@@ -73,43 +79,36 @@ impl Agent {
                 beginning(stderr, MAX_MESSAGES)
             )
         };
-        let Ok((status, output, messages)) = tokio::time::timeout(TIME, ended).await else {
-            return Err(format!(
-                "the build and its tests take longer than {} minutes",
-                TIME.as_secs() / 60
-            ));
+        let Ok((status, output, messages)) = tokio::time::timeout(BUILD_TIMEOUT, ended).await
+        else {
+            return Err(CommitBuildError::Timeout(BUILD_TIMEOUT));
         };
-        let status = status.map_err(|error| format!("cannot wait for the build: {error}"))?;
+        let status = status.map_err(LaunchError::io("wait for the build"))?;
         let text = |bytes: &[u8]| {
             String::from_utf8_lossy(bytes.get(..MAX_MESSAGES).unwrap_or(bytes))
                 .trim()
                 .to_owned()
         };
         match status.code() {
-            Some(0) if output.len() > MAX_MESSAGE => Err(format!(
-                "the artifact has more than {} MiB",
-                MAX_MESSAGE >> 20
-            )),
+            Some(0) if output.len() > MAX_MESSAGE => Err(CommitBuildError::ArtifactTooLarge),
             Some(0) => Ok(output),
-            _ if groups.ran_out_of_memory() => Err(format!(
-                "the build needs more memory than {} MiB",
-                LIMITS.memory >> 20
-            )),
-            Some(code) if code == i32::from(NOT_ISOLATED) => Err(format!(
-                "the member cannot isolate the build: {}",
-                text(&messages)
-            )),
-            _ if output.is_empty() && messages.is_empty() => {
-                Err(format!("the build has ended with {status}"))
+            _ if groups.ran_out_of_memory() => Err(CommitBuildError::OutOfMemory {
+                limit: LIMITS.memory,
+            }),
+            Some(code) if code == i32::from(NOT_ISOLATED) => {
+                Err(CommitBuildError::NotIsolated(text(&messages)))
             }
-            _ => Err(format!("{}\n{}", text(&output), text(&messages))
-                .trim()
-                .to_owned()),
+            _ if output.is_empty() && messages.is_empty() => Err(CommitBuildError::Exited(status)),
+            _ => Err(CommitBuildError::Failed(
+                format!("{}\n{}", text(&output), text(&messages))
+                    .trim()
+                    .to_owned(),
+            )),
         }
     }
 }
 
-/// The first bytes of a pipe. The rest is read too, so that its writer does not wait.
+/// Reads up to `limit` bytes, then drains the pipe so that the writer never blocks.
 async fn beginning(pipe: Option<impl AsyncRead + Unpin>, limit: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(mut pipe) = pipe {

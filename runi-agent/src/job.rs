@@ -1,7 +1,8 @@
-//! Erasures and replays: how the slice gets the request, and what it reports. In all other ways, they are runs.
+//! Erasures and replays: how the slice gets the request, and what it reports. In all other ways,
+//! they are runs.
 
-use crate::end::End;
-use crate::places::{DataDirectory, Places};
+use crate::mount_plan::{DataDirectory, MountPlan};
+use crate::outcome::AttemptOutcome;
 use prost::Message;
 use runi_api::MAX_JOB;
 use runi_api::v1::run::State;
@@ -12,10 +13,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::path::Path;
 
-/// In the `.runi` of a data directory. It has an empty file for each id, so a directory into which others were moved has their ids, too.
+/// In the `.runi` of a data directory. It has an empty file for each id, so a directory into which
+/// others were moved has their ids, too.
 const IDS: &str = "directories";
 
-/// The slice gets the request among its secrets, under this reference. So no file and no argument has it.
+/// The secret reference under which a slice receives its job request. This keeps the request out of
+/// files and command lines.
 pub const JOB_REQUEST: &str = "job";
 
 /// What `runi job` prints.
@@ -27,7 +30,7 @@ pub struct JobReport {
     pub exit_code: u8,
     /// The text of the file that it would have written.
     pub exported: Option<String>,
-    /// What it has done, for the audit log. It has no values.
+    /// A summary for the audit log, without row values.
     pub outcome: String,
     /// The runs of a replay.
     pub runs: Vec<RunRecord>,
@@ -38,7 +41,8 @@ pub(crate) fn command(run: &Run) -> Vec<&str> {
     vec!["job", "--id", &run.id, "--herd", &run.herd]
 }
 
-/// The ids of the directories at which relative paths start, by herd. Nothing can run in a directory that cannot get one.
+/// The ids of the directories at which relative paths start, by herd. Nothing can run in a
+/// directory that cannot get one.
 pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, String> {
     let id = |root: &Path| {
         let ids = runi_state::create_directory(root, IDS).ok()?;
@@ -63,7 +67,11 @@ pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, St
 }
 
 /// The arguments that tell a job what is out of its reach.
-pub(crate) fn out_of_reach(start: &Start, pipelines: &[Pipeline], places: &Places) -> Vec<String> {
+pub(crate) fn out_of_reach(
+    start: &Start,
+    pipelines: &[Pipeline],
+    places: &MountPlan,
+) -> Vec<String> {
     let unseen = |UsedDirectory {
                       scenario,
                       id,
@@ -93,7 +101,7 @@ pub(crate) fn out_of_reach(start: &Start, pipelines: &[Pipeline], places: &Place
         .collect()
 }
 
-impl End {
+impl AttemptOutcome {
     /// Adds what a job has printed. A slice that was killed has printed nothing.
     pub(crate) fn of_job(mut self, output: &str) -> Self {
         let Ok(JobReport {

@@ -1,6 +1,6 @@
-//! Removes what the runs of a killed agent have left: their artifacts and their control groups.
+//! Cleans up the artifacts and cgroups that a killed agent left behind.
 
-use crate::limits::Limits;
+use crate::cgroups::CgroupHierarchy;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,8 +11,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a new group of another agent may be without a process.
 const START: Duration = Duration::from_secs(60);
 
-/// Must come before the first run. Each attempt has a file in `artifacts` from before it gets its groups until they are removed.
-pub(crate) fn remove(artifacts: &Path, limits: &Limits) -> io::Result<()> {
+/// Must come before the first run. Each attempt has a file in `artifacts` from before it gets its
+/// groups until they are removed.
+pub(crate) fn remove(artifacts: &Path, limits: &CgroupHierarchy) -> io::Result<()> {
     let mut attempts = Vec::new();
     for entry in std::fs::read_dir(artifacts)? {
         let path = entry?.path();
@@ -29,7 +30,7 @@ pub(crate) fn remove(artifacts: &Path, limits: &Limits) -> io::Result<()> {
     };
     let (mut own, others): (Vec<PathBuf>, Vec<PathBuf>) =
         limits.groups().into_iter().partition(is_own);
-    // The system keeps groups with processes.
+    // The kernel does not remove a cgroup that still has processes.
     let stays = |group: &PathBuf| std::fs::remove_dir(group).is_err() && group.exists();
     own.retain(stays);
     std::thread::Builder::new().spawn(move || {
@@ -38,7 +39,8 @@ pub(crate) fn remove(artifacts: &Path, limits: &Limits) -> io::Result<()> {
             std::thread::sleep(INTERVAL);
             own.retain(stays);
         }
-        // These may be of an agent that never comes back. Their timestamps say nothing, because the clock can jump.
+        // These may belong to an agent that never returns. Their timestamps are unreliable, because
+        // the clock can jump.
         std::thread::sleep(START);
         for group in others {
             let _ = std::fs::remove_dir(group);

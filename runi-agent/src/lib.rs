@@ -1,29 +1,39 @@
-//! Runs scenarios on a machine of a cluster, each in a slice of its own.
+//! The node agent: executes the runs that the cluster's leader assigns to this node.
 //!
-//! ```text
-//! agent      offers the machine to the cluster, and does what it orders
-//! run        runs one scenario, and reports how it ended
-//! job        what differs for an erasure or a replay
-//! steps      the slices of steps with `@resources`
-//! build      builds and tests a commit for the member on this machine
-//! end        why a run has ended
-//! usage      measures what a slice has used
-//! places     which files of the machine a scenario can use
-//! relay      the way from a slice to the hosts that its herd lists
-//! limits     control groups, which limit memory, CPU and threads
-//! leftovers  what the runs of a killed agent have left
-//! memory     keeps secrets out of core dumps
-//! slice      isolates a process
+//! An [`Agent`] keeps an mTLS stream open to a server and receives orders on it. For each run, it
+//!
+//! 1. downloads the artifact and derives the mounts from the scenario's sources and sinks,
+//! 2. creates cgroups for the CPU, memory, thread and I/O limits,
+//! 3. starts a [slice](mod@slice): a process sandboxed with namespaces, Landlock and seccomp,
+//! 4. streams the log, and reports the outcome and the resource usage.
+//!
+//! Runs continue while the cluster is unreachable. Sandboxing and limits require Linux;
+//! [`Agent::unenforced`] lists the limits that the host cannot enforce.
+//!
+//! # Example
+//!
+//! Scenarios see only the agent's data directories, each of which can be dedicated to one herd:
+//!
+//! ```
+//! use runi_agent::DataDirectory;
+//!
+//! let dedicated: DataDirectory = "finance=/srv/finance".parse()?;
+//! assert_eq!(dedicated.herd.as_deref(), Some("finance"));
+//!
+//! let shared: DataDirectory = "data".parse()?;
+//! assert!(shared.herd.is_none() && shared.path.is_absolute());
+//! # Ok::<(), std::io::Error>(())
 //! ```
 
 mod agent;
 mod build;
-mod end;
+mod cgroups;
+mod error;
 mod job;
 mod leftovers;
-mod limits;
 mod memory;
-mod places;
+mod mount_plan;
+mod outcome;
 #[cfg(unix)]
 mod relay;
 mod run;
@@ -32,9 +42,10 @@ mod steps;
 mod stream;
 mod usage;
 
-pub use agent::{Agent, Connections, Options};
+pub use agent::{Agent, AgentOptions, ServerConnector};
+pub use cgroups::allow_many_files;
+pub use error::{CommitBuildError, LaunchError, MountError};
 pub use job::{JOB_REQUEST, JobReport};
-pub use limits::allow_many_files;
 pub use memory::protect_memory;
-pub use places::DataDirectory;
+pub use mount_plan::DataDirectory;
 pub use stream::StreamReport;

@@ -1,11 +1,12 @@
-//! Keeps what a process has in its memory away from disks, and from other processes of the same user.
+//! Keeps secrets in memory out of core dumps and away from other processes of the same user.
 
 use std::io;
 
-/// Turns core dumps off, also for the processes that this one starts. On Linux, only root can read its memory from now on.
+/// Turns core dumps off, also for the processes that this one starts. On Linux, only root can read
+/// its memory from now on.
 ///
 /// # Errors
-/// When the system refuses this.
+/// When the system rejects this.
 pub fn protect_memory() -> io::Result<()> {
     #[cfg(unix)]
     {
@@ -18,7 +19,7 @@ pub fn protect_memory() -> io::Result<()> {
             },
         )?;
     }
-    // Linux ignores the limit if a program collects the dumps.
+    // Linux ignores the limit when core dumps are piped to a program.
     #[cfg(target_os = "linux")]
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
     Ok(())

@@ -1,4 +1,4 @@
-//! Connects slices to the hosts that their herd lists, and to no others.
+//! A proxy that connects slices only to the hosts on their herd's allowlist.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,12 +12,12 @@ const MAX_HOST: u64 = 300;
 
 /// A socket file for one slice. It is closed and removed when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Relay {
+pub(crate) struct EgressRelay {
     pub path: PathBuf,
     task: JoinHandle<()>,
 }
 
-impl Relay {
+impl EgressRelay {
     pub(crate) fn start(path: &Path, hosts: Vec<String>) -> io::Result<Self> {
         let _ = std::fs::remove_file(path);
         let listener = UnixListener::bind(path)?;
@@ -39,7 +39,7 @@ impl Relay {
     }
 }
 
-impl Drop for Relay {
+impl Drop for EgressRelay {
     fn drop(&mut self) {
         self.task.abort();
         let _ = std::fs::remove_file(&self.path);

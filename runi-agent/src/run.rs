@@ -1,12 +1,13 @@
-//! Runs one scenario in a slice, sends what it prints, and reports how it ended.
+//! Executes one attempt in a slice, streams its log, and reports the result.
 
 use crate::agent::{Agent, is_transient};
-use crate::end::{End, MAX_RECORD};
+use crate::error::LaunchError;
 use crate::job::{self, JOB_REQUEST};
-use crate::places::{Places, directories_of};
+use crate::mount_plan::{MountPlan, directories_of};
+use crate::outcome::{AttemptOutcome, MAX_RECORD};
 use crate::slice::{Mount, SOCKET, Slice, StepSocket, address_of, host_and_port};
-use crate::steps::Steps;
-use crate::stream::Follower;
+use crate::steps::StepSlices;
+use crate::stream::StreamSupervisor;
 use crate::usage;
 use prost::Message;
 use runi_api::v1::{
@@ -27,19 +28,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::sync::watch;
 
-/// How long a cancelled run may take to stop by itself.
+/// The grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(10);
 /// How long the log is collected before it is sent.
 const LOG_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum size of a part of the log, in bytes.
 const LOG_PART: usize = 64 << 10;
-/// How much of a log waits for the cluster, in bytes.
+/// The size of the log buffer, in bytes.
 const MAX_PENDING: usize = 4 << 20;
 /// The maximum size of what a run reports, in bytes.
 const MAX_OUTPUT: u64 = 32 << 20;
 const REPORT_RETRY: RetryPolicy =
     RetryPolicy::exponential(Duration::from_millis(200)).max_delay(Duration::from_secs(10));
-/// How far the clock of this machine may be behind that of the leader.
+/// How far this node's clock may be behind that of the leader.
 const MAX_SKEW: Duration = Duration::from_secs(300);
 
 /// Names the files of an attempt. An earlier one may still be there.
@@ -61,23 +62,22 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         .directory
         .join("artifacts")
         .join(format!("{}.tar", name(&run)));
-    let mut steps = Steps::default();
+    let mut steps = StepSlices::default();
     let own = Some(OwnPlace {
         path: start.outputs.clone(),
         environment: run.environment.clone(),
     })
     .filter(|own| !own.path.is_empty());
     let fetched = fetch(agent, &run, &archive).await;
-    let executed = match &fetched {
-        Ok(pipelines) => {
-            execute(
-                agent, start, &run, pipelines, &archive, &mut steps, cancelled,
-            )
-            .await
-        }
-        Err(reason) => Err(reason.clone()),
+    let failed = |error: &LaunchError| AttemptOutcome::failed(error.to_string());
+    let mut end = match &fetched {
+        Ok(pipelines) => execute(
+            agent, start, &run, pipelines, &archive, &mut steps, cancelled,
+        )
+        .await
+        .unwrap_or_else(|error| failed(&error)),
+        Err(error) => failed(error),
     };
-    let mut end = executed.unwrap_or_else(End::failed);
     if end.has_lost_a_step
         && let Some(failure) = steps.lost().await
     {
@@ -122,7 +122,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         .call(async |client| client.report_end(report.clone()).await)
         .await
     {
-        // Another agent has the run now, or the answer to the last report was lost.
+        // Another agent has the run now, or the response to the last report was lost.
         if !is_transient(&error) {
             tracing::debug!(%error, run = run.id, "the cluster does not wait for this run any more");
             return;
@@ -131,24 +131,24 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
     }
 }
 
-/// An error says why the run could not start.
+/// Runs the slice to completion. A failed run is an `Ok` outcome.
 async fn execute(
     agent: &Agent,
     start: Start,
     run: &Run,
     pipelines: &[Pipeline],
     archive: &Path,
-    steps: &mut Steps,
+    steps: &mut StepSlices,
     cancelled: watch::Receiver<bool>,
-) -> Result<End, String> {
+) -> Result<AttemptOutcome, LaunchError> {
     end_of_interval(run, cancelled.clone()).await;
     let begin = Instant::now();
     let places = match pipelines.first() {
         Some(_) if run.job().is_for_herd() => {
-            Places::of_herd(pipelines, run, &start.outputs, &agent.options.data)?
+            MountPlan::of_herd(pipelines, run, &start.outputs, &agent.options.data)?
         }
-        Some(pipeline) => Places::of(pipeline, run, &start.outputs, &agent.options.data)?,
-        None => return Err("the artifact does not have the scenario".to_owned()),
+        Some(pipeline) => MountPlan::of(pipeline, run, &start.outputs, &agent.options.data)?,
+        None => return Err(LaunchError::MissingScenario),
     };
     // Other systems have no limits, so the run computes all steps itself.
     if cfg!(target_os = "linux") {
@@ -158,7 +158,7 @@ async fn execute(
     let groups = agent
         .limits
         .create(&name(run), &limits)
-        .map_err(|error| format!("cannot limit the run: {error}"))?;
+        .map_err(LaunchError::io("limit the run"))?;
     #[cfg(unix)]
     let relay = if start.hosts.is_empty() {
         None
@@ -175,7 +175,7 @@ async fn execute(
         .and_then(|pipeline| pipeline.domain.clone())
         .unwrap_or_default();
     let follower = if run.following.is_some() {
-        Some(Follower::new(&places.inputs, domain).await)
+        Some(StreamSupervisor::new(&places.inputs, domain).await)
     } else {
         None
     };
@@ -183,16 +183,7 @@ async fn execute(
     let mut slice = slice(agent, start, run, archive, places, &limits, socket);
     slice.arguments.extend(out_of_reach);
     slice.groups.clone_from(&groups.paths);
-    for (number, (step, socket, limits)) in steps.sockets().enumerate() {
-        let path = format!("/run/step-{number}.sock");
-        slice.mounts.push(shown(socket, &path));
-        let socket = StepSocket {
-            path: path.into(),
-            memory: engine_memory(limits),
-            cores: limits.cpu_milli.div_ceil(1000),
-        };
-        slice.steps.insert(step.clone(), socket);
-    }
+    mount_step_sockets(&mut slice, steps);
     let (mut child, stdin) = spawn(agent, slice, Stdio::piped()).await?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let output = async {
@@ -209,7 +200,7 @@ async fn execute(
     let stopped = follower
         .as_ref()
         .map_or_else(|| cancelled.clone(), |follower| follower.stop.subscribe());
-    // The log may wait for the cluster much longer, and nobody pays for this time.
+    // Measure before the log is flushed, so that waiting for the cluster is not billed.
     let measured = async {
         (
             wait(&mut child, stopped.clone()).await,
@@ -221,13 +212,13 @@ async fn execute(
         tokio::join!(measured, output, send_log(agent, run, stderr));
     // Without its input, the run ends.
     drop(stdin);
-    let status = status.map_err(|error| format!("cannot wait for the run: {error}"))?;
+    let status = status.map_err(LaunchError::io("wait for the run"))?;
     let was_cancelled = *stopped.borrow();
     let usage = Some(usage::measure("", &groups.paths, cpu));
-    let end = End {
+    let end = AttemptOutcome {
         usage,
         duration,
-        ..End::of(
+        ..AttemptOutcome::of(
             status,
             &output,
             &last_error,
@@ -248,7 +239,8 @@ async fn execute(
     })
 }
 
-/// A run refuses an interval that has not ended by its own clock. At midnight, the leader may be a moment ahead.
+/// A run rejects an interval that has not ended by its own clock. At midnight, the leader may be a
+/// moment ahead.
 async fn end_of_interval(run: &Run, mut cancelled: watch::Receiver<bool>) {
     let end = run
         .interval
@@ -270,8 +262,10 @@ pub(crate) async fn spawn(
     agent: &Agent,
     slice: Slice,
     stdout: Stdio,
-) -> Result<(Child, ChildStdin), String> {
-    let input = slice.to_input().map_err(|error| error.to_string())?;
+) -> Result<(Child, ChildStdin), LaunchError> {
+    let input = slice
+        .to_input()
+        .map_err(LaunchError::io("describe the slice"))?;
     let mut command = Command::new(&agent.options.program);
     command
         .arg("slice")
@@ -288,20 +282,19 @@ pub(crate) async fn spawn(
         .stdout(stdout)
         .stderr(Stdio::piped())
         .spawn();
-    let mut child = spawned.map_err(|error| {
-        format!(
-            "cannot start `{}`: {error}",
-            agent.options.program.display()
-        )
-    })?;
-    let mut stdin = child.stdin.take().ok_or("the slice has no input")?;
+    let mut child = spawned.map_err(LaunchError::io(format!(
+        "start `{}`",
+        agent.options.program.display()
+    )))?;
+    let mut stdin = child.stdin.take().ok_or(LaunchError::MissingStdin)?;
     // If the process has ended already, its exit code says more.
     let _ = stdin.write_all(&input).await;
     Ok((child, stdin))
 }
 
-/// Fetches the artifact of a run, and finds the scenario in it, or all scenarios for an erasure. The slice verifies its signatures.
-async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>, String> {
+/// Fetches the artifact of a run, and finds the scenario in it, or all scenarios for an erasure.
+/// The slice verifies its signatures.
+async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>, LaunchError> {
     let request = GetArtifactRequest {
         digest: run.artifact.clone(),
     };
@@ -313,53 +306,50 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
             Ok(fetched) => break fetched,
             // The cluster may have no leader for a moment.
             Err(error) if is_transient(&error) => tokio::time::sleep(LOG_INTERVAL).await,
-            Err(error) => return Err(format!("cannot fetch the artifact: {}", error.message())),
+            Err(error) => return Err(LaunchError::Fetch(error)),
         }
     };
     let (path, run, engine) = (archive.to_owned(), run.clone(), agent.options.engine);
-    let find = move || -> Result<Vec<Pipeline>, String> {
+    let find = move || -> Result<Vec<Pipeline>, LaunchError> {
         std::fs::write(&path, fetched.archive)
-            .map_err(|error| format!("cannot write `{}`: {error}", path.display()))?;
-        let artifact =
-            Artifact::open(&Reference::newest(path)).map_err(|error| error.to_string())?;
+            .map_err(LaunchError::io(format!("write `{}`", path.display())))?;
+        let artifact = Artifact::open(&Reference::newest(path))?;
         let variables: Vec<_> = run
             .overrides
             .iter()
             .filter_map(Override::variable)
             .collect();
         let mut pipelines = Vec::new();
-        // An erasure searches the places that the artifact declares, also while an override names others.
+        // An erasure searches the locations that the artifact declares, even while an override
+        // names others.
         if variables.is_empty() || run.job().is_for_herd() {
-            let plan = artifact
-                .plan(&run.environment)
-                .map_err(|error| error.to_string())?;
-            pipelines = plan
-                .ok_or("another version of Runi has built the artifact; use `runi apply` again")?;
+            let plan = artifact.plan(&run.environment)?;
+            pipelines = plan.ok_or(LaunchError::IncompatibleArtifact)?;
         }
         // With other values, the scenario may use other files.
         if !variables.is_empty() {
             let compiled = Compiled::of(&artifact, &run.environment, variables, &engine);
             pipelines.extend(
                 compiled
-                    .map_err(|error| {
-                        format!("with the values of `runi cluster config list`: {error}")
-                    })?
+                    .map_err(|error| LaunchError::Overrides(Box::new(error)))?
                     .pipelines,
             );
         }
         pipelines.retain(|pipeline| run.job().is_for_herd() || pipeline.slug == run.scenario);
         Ok(pipelines)
     };
-    tokio::task::spawn_blocking(find)
-        .await
-        .map_err(|error| error.to_string())?
+    tokio::task::spawn_blocking(find).await?
 }
 
 #[cfg(unix)]
-fn relay(agent: &Agent, run: &Run, hosts: Vec<String>) -> Result<crate::relay::Relay, String> {
+fn relay(
+    agent: &Agent,
+    run: &Run,
+    hosts: Vec<String>,
+) -> Result<crate::relay::EgressRelay, LaunchError> {
     let path = socket_path(agent, run, "net");
-    crate::relay::Relay::start(&path, hosts)
-        .map_err(|error| format!("cannot create `{}`: {error}", path.display()))
+    crate::relay::EgressRelay::start(&path, hosts)
+        .map_err(LaunchError::io(format!("create `{}`", path.display())))
 }
 
 /// The file of one of the sockets of a run.
@@ -372,12 +362,13 @@ pub(crate) fn socket_path(agent: &Agent, run: &Run, purpose: &str) -> PathBuf {
         .join(format!("{id}-{}.{purpose}", run.attempt))
 }
 
-/// The memory that the engine may use in a slice, in bytes. The rest is for what it does not count, such as the buffers of files.
+/// The memory that the engine may use in a slice, in bytes. The rest is for what it does not count,
+/// such as the buffers of files.
 fn engine_memory(limits: &Resources) -> u64 {
     (limits.memory / 2).max(16 << 20)
 }
 
-/// Shows a file of the agent in a slice.
+/// Mounts one of the agent's files read-only.
 fn shown(path: &Path, target: &str) -> Mount {
     let (base, name) = (
         path.parent().unwrap_or(path),
@@ -391,11 +382,11 @@ fn shown(path: &Path, target: &str) -> Mount {
     }
 }
 
-/// Paths inside of the slice.
+/// Paths inside the slice.
 const ARCHIVE: &str = "/run/artifact.tar";
 const POLICY: &str = "/run/policy.toml";
 pub(crate) const STATE: &str = "/state";
-/// The token with which the run logs in to clouds.
+/// The workload identity token for cloud providers.
 const TOKEN: &str = "/run/token";
 
 fn slice(
@@ -403,7 +394,7 @@ fn slice(
     start: Start,
     run: &Run,
     archive: &Path,
-    places: Places,
+    places: MountPlan,
     limits: &Resources,
     socket: Option<PathBuf>,
 ) -> Slice {
@@ -506,7 +497,8 @@ fn slice(
     }
 }
 
-/// Waits for the end, and returns the CPU time in milliseconds. A cancelled run is asked to stop, and later killed.
+/// Waits for the end, and returns the CPU time in milliseconds. A cancelled run is asked to stop,
+/// and later killed.
 async fn wait(child: &mut Child, mut cancelled: watch::Receiver<bool>) -> Option<u64> {
     tokio::select! {
         cpu = usage::ended(child) => return cpu,
@@ -542,25 +534,26 @@ fn stop(child: &mut Child, _: bool) {
     let _ = child.start_kill();
 }
 
-/// What a run has printed, and the cluster has not got yet.
+/// Log output that has not been sent yet.
 #[derive(Default)]
-struct Pending {
+struct LogBuffer {
     text: Vec<u8>,
     has_ended: bool,
 }
 
-/// Sends the log to the cluster, and returns the last error in it. While the cluster does not answer, the run goes on.
+/// Sends the log to the cluster, and returns the last error in it. While the cluster does not
+/// respond, the run continues.
 async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> String {
     let Some(mut stderr) = stderr else {
         return String::new();
     };
-    let pending = Mutex::new(Pending::default());
+    let pending = Mutex::new(LogBuffer::default());
     let lock = || runi_model::lock(&pending);
     let read = async {
         let mut part = [0; 8 << 10];
         while let Ok(length @ 1..) = stderr.read(&mut part).await {
             let mut pending = lock();
-            // Whoever prints so much without being heard loses the rest.
+            // Drop output when the buffer is full.
             if pending.text.len() < MAX_PENDING {
                 pending
                     .text
@@ -598,7 +591,7 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
             if let Some(error) = text.lines().rfind(|line| line.starts_with("error")) {
                 error.clone_into(&mut last_error);
             }
-            // The warnings of a job could name a partition of the person.
+            // Job logs are not stored, because a warning could identify the data subject.
             if !text.is_empty() && !run.job().is_some() {
                 let length = text.len() as u64;
                 let request = AppendLogRequest {
@@ -623,4 +616,19 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
         }
     };
     tokio::join!(read, send).1
+}
+
+/// Makes the sockets of isolated steps reachable from the main slice.
+fn mount_step_sockets(slice: &mut Slice, steps: &StepSlices) {
+    for (number, (step, socket, limits)) in steps.sockets().enumerate() {
+        let path = format!("/run/step-{number}.sock");
+        slice.mounts.push(shown(socket, &path));
+
+        let socket = StepSocket {
+            path: path.into(),
+            memory: engine_memory(limits),
+            cores: limits.cpu_milli.div_ceil(1000),
+        };
+        slice.steps.insert(step.clone(), socket);
+    }
 }

@@ -1,12 +1,13 @@
 //! The slices of steps with `@resources`.
 //!
-//! Such a slice has no data, no network and no secret. Its standard output is a socket on which it accepts connections, and only the slice of
-//! its run sees the file of this socket.
+//! Such a slice has no data, no network and no secret. Its standard output is a socket on which it
+//! accepts connections, and only the slice of its run sees the file of this socket.
 
 use crate::agent::Agent;
-use crate::end::End;
-use crate::limits::Groups;
-use crate::places::spills;
+use crate::cgroups::SliceCgroups;
+use crate::error::LaunchError;
+use crate::mount_plan::spills;
+use crate::outcome::AttemptOutcome;
 use crate::run::{name, socket_path, spawn};
 use crate::slice::{SPILLS, Slice};
 use crate::usage;
@@ -22,20 +23,20 @@ use tokio::process::{Child, ChildStdin};
 /// The maximum length of what a slice prints, in bytes. It only prints why it has to end.
 const MAX_ERROR: u64 = 16 << 10;
 /// How long the outer process of a slice may take to notice that the inner one has ended.
-const NOTICE: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A slice on this machine.
-struct Step {
+/// A slice on this node.
+struct StepSlice {
     name: String,
     limits: Resources,
     socket: PathBuf,
     child: Child,
     /// The slice ends when this is closed.
     input: ChildStdin,
-    groups: Groups,
+    groups: SliceCgroups,
 }
 
-impl Step {
+impl StepSlice {
     /// `label` tells the slices of a run apart.
     async fn start(
         agent: &Agent,
@@ -43,11 +44,11 @@ impl Step {
         label: &str,
         step: &str,
         limits: Resources,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LaunchError> {
         let groups = agent
             .limits
             .create(&format!("{}-{label}", name(run)), &limits);
-        let groups = groups.map_err(|error| format!("cannot limit the step `{step}`: {error}"))?;
+        let groups = groups.map_err(LaunchError::io(format!("limit the step `{step}`")))?;
         let slice = Slice {
             root: SPILLS.into(),
             mounts: vec![spills(run, &agent.options.data)?],
@@ -64,8 +65,8 @@ impl Step {
             secrets: BTreeMap::new(),
         };
         let socket = socket_path(agent, run, label);
-        let listener = listen(&socket)
-            .map_err(|error| format!("cannot create `{}`: {error}", socket.display()))?;
+        let listener =
+            listen(&socket).map_err(LaunchError::io(format!("create `{}`", socket.display())))?;
         let (child, input) = spawn(agent, slice, listener)
             .await
             .inspect_err(|_| drop(std::fs::remove_file(&socket)))?;
@@ -94,7 +95,7 @@ impl Step {
             .lines()
             .rfind(|line| line.starts_with("error"))
             .unwrap_or(printed.trim());
-        let end = End::of(
+        let end = AttemptOutcome::of(
             status,
             "",
             last_error,
@@ -105,7 +106,8 @@ impl Step {
         Some((end.cause, end.reason))
     }
 
-    /// Ends the slice at once. The result waits for this, removes what it had, and says what it has used.
+    /// Stops the slice immediately. The future waits for its exit, cleans up, and returns its
+    /// usage.
     fn stop(self) -> impl Future<Output = SliceUsage> {
         let Self {
             name,
@@ -131,16 +133,16 @@ impl Step {
 
 /// The slices of the steps of a run.
 #[derive(Default)]
-pub(crate) struct Steps {
-    slices: Vec<Step>,
+pub(crate) struct StepSlices {
+    slices: Vec<StepSlice>,
 }
 
-impl Steps {
-    /// Call [`Self::stop`] also after an error.
-    pub(crate) async fn start(&mut self, agent: &Agent, run: &Run) -> Result<(), String> {
+impl StepSlices {
+    /// Call [`Self::stop`] even after an error.
+    pub(crate) async fn start(&mut self, agent: &Agent, run: &Run) -> Result<(), LaunchError> {
         for (number, step) in run.steps.iter().enumerate() {
             self.slices.push(
-                Step::start(
+                StepSlice::start(
                     agent,
                     run,
                     &number.to_string(),
@@ -174,7 +176,7 @@ impl Steps {
     /// Why the slice of a step has ended early. `None` if all are still there.
     pub(crate) async fn lost(&mut self) -> Option<(Cause, String)> {
         let start = tokio::time::Instant::now();
-        while start.elapsed() < NOTICE {
+        while start.elapsed() < EXIT_TIMEOUT {
             for step in &mut self.slices {
                 if let Some((cause, why)) = step.failure().await {
                     return Some((cause, format!("its step `{}` has failed: {why}", step.name)));
@@ -185,9 +187,9 @@ impl Steps {
         None
     }
 
-    /// Ends all slices, and removes what they had. Returns what they have used.
+    /// Stops all slices and returns their usage.
     pub(crate) async fn stop(self) -> Vec<SliceUsage> {
-        let slices: Vec<_> = self.slices.into_iter().map(Step::stop).collect();
+        let slices: Vec<_> = self.slices.into_iter().map(StepSlice::stop).collect();
         let mut used = Vec::new();
         for stopped in slices {
             used.push(stopped.await);

@@ -1,9 +1,10 @@
-//! The run of a stream that the cluster keeps running: passes its progress on, and asks it to stop when its time is over.
+//! Supervises a streaming run: forwards its progress, and stops it at the end of its term.
 //!
-//! The cluster then starts the next run. So no log grows for ever, cost is counted, tokens and secrets are renewed, and other runs get a turn.
+//! The cluster then starts the next run. Regular restarts bound the log, record cost, renew tokens
+//! and secrets, and give other runs a turn.
 
 use crate::agent::Agent;
-use crate::end::MAX_RECORD;
+use crate::outcome::MAX_RECORD;
 use crate::run::attempt;
 use runi_api::v1::{Backlog, ReportProgressRequest, Run};
 use runi_http::RetryPolicy;
@@ -16,7 +17,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::ChildStdout;
 use tokio::sync::watch;
 
-/// How long a run follows.
+/// How long one streaming run lasts.
 const TERM: Duration = Duration::from_secs(3600);
 /// Progress reports slow down even when they succeed, because every server stores each one.
 const REPORT_SCHEDULE: RetryPolicy =
@@ -26,10 +27,12 @@ const CHECK: Duration = Duration::from_millis(500);
 /// The maximum size of a line of the slice, in bytes.
 const MAX_LINE: u64 = 32 << 20;
 
-/// What a slice that follows a stream prints, in one line, whenever this has changed. Each line replaces the one before.
+/// The progress of a stream, printed as one JSON line per change. Each line supersedes the previous
+/// one.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct StreamReport {
-    /// The sum of its batches, if there was one. This field and the next have the form that other runs print.
+    /// The sum of its batches, if there was one. This field and the next have the form that other
+    /// runs print.
     pub runs: Vec<RunRecord>,
     pub quarantined: Vec<Value>,
     /// `None` until it follows its sources.
@@ -38,15 +41,16 @@ pub struct StreamReport {
     pub caught_up: bool,
 }
 
-/// Tests cannot wait for an hour, so they name a number of seconds. A release does not read the variable.
+/// Debug builds let tests override the term, in seconds.
 fn term() -> Duration {
     let seconds =
         cfg!(debug_assertions).then(|| std::env::var("RUNI_TEST_TERM").ok()?.parse().ok());
     seconds.flatten().map_or(TERM, Duration::from_secs)
 }
 
-pub(crate) struct Follower {
-    /// A slice goes on seeing a file or a directory that was replaced, and never sees one that was missing at its start.
+pub(crate) struct StreamSupervisor {
+    /// A slice continues seeing a file or a directory that was replaced, and never sees one that
+    /// was missing at its start.
     inputs: Vec<(PathBuf, Option<(u64, u64)>)>,
     domain: String,
     report: watch::Sender<Option<ReportProgressRequest>>,
@@ -54,7 +58,7 @@ pub(crate) struct Follower {
     pub stop: watch::Sender<bool>,
 }
 
-impl Follower {
+impl StreamSupervisor {
     /// It must be created before the slice starts.
     pub(crate) async fn new(paths: &[PathBuf], domain: String) -> Self {
         let mut inputs = Vec::new();
@@ -138,7 +142,7 @@ impl Follower {
         }
     }
 
-    /// While the cluster does not answer, the stream goes on.
+    /// While the cluster does not respond, the stream continues.
     async fn send(&self, agent: &Agent) {
         let mut backoff = REPORT_SCHEDULE.backoff();
         let mut reports = self.report.subscribe();
@@ -218,7 +222,7 @@ async fn identity(path: &std::path::Path) -> Option<(u64, u64)> {
         .map(|found| (found.dev(), found.ino()))
 }
 
-/// On other systems, a slice sees the files of the machine.
+/// On other systems, a slice sees the node's files.
 #[cfg(not(target_os = "linux"))]
 async fn identity(_: &std::path::Path) -> Option<(u64, u64)> {
     None

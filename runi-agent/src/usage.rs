@@ -1,10 +1,11 @@
-//! Measures what a slice has used: with its control groups, and otherwise by its process.
+//! Measures a slice's resource usage from its cgroups, falling back to process accounting.
 
 use runi_api::v1::SliceUsage;
 use std::path::PathBuf;
 use tokio::process::Child;
 
-/// Waits until a process has ended, and returns its CPU time in milliseconds. The system forgets this when somebody takes the exit code.
+/// Waits until a process has ended, and returns its CPU time in milliseconds. The system forgets
+/// this when someone takes the exit code.
 pub(crate) async fn ended(child: &mut Child) -> Option<u64> {
     #[cfg(target_os = "linux")]
     {
@@ -24,7 +25,8 @@ pub(crate) async fn ended(child: &mut Child) -> Option<u64> {
     None
 }
 
-/// `process_cpu` is what [`ended`] has returned. The groups know more, because they also count processes that were killed.
+/// `process_cpu` is what [`ended`] has returned. The groups know more, because they also count
+/// processes that were killed.
 pub(crate) fn measure(step: &str, groups: &[PathBuf], process_cpu: Option<u64>) -> SliceUsage {
     // The number in a file, or in the line that begins with a name.
     let number = |file: &str, name: &str| {
@@ -36,7 +38,7 @@ pub(crate) fn measure(step: &str, groups: &[PathBuf], process_cpu: Option<u64>) 
                 .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
         })
     };
-    // The newer version counts microseconds, and the older one nanoseconds.
+    // cgroup v2 counts microseconds, and v1 nanoseconds.
     let milliseconds = |newer: Option<u64>, older: Option<u64>| {
         newer
             .map(|time| time / 1000)

@@ -1,4 +1,4 @@
-//! A client with the identity of a person or a program.
+//! A gRPC client that authenticates with a bearer token over TLS.
 
 use crate::MAX_MESSAGE;
 use crate::v1::cluster_client::ClusterClient;
@@ -10,10 +10,11 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Error};
 use tonic::{Request, Status};
 
-/// The name that the certificates of all servers have. Clients trust only the authority of their own cluster, so they need no other name.
+/// The DNS name in every server certificate. Clients trust only their cluster's CA, so one name is
+/// enough.
 pub const SERVER_NAME: &str = "server.runi";
 
-/// How long a server may take to agree on the encryption. A machine can accept connections although its programs do not run.
+/// The TLS handshake timeout. A host can accept connections while its server process is stalled.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 pub type LoginsClient = crate::v1::logins_client::LoginsClient<Channel>;
@@ -21,9 +22,9 @@ pub type LoginsClient = crate::v1::logins_client::LoginsClient<Channel>;
 /// How to reach a cluster, and as whom.
 #[derive(Clone)]
 pub struct Credentials {
-    /// Such as `127.0.0.1:7411`.
+    /// For example, `127.0.0.1:7411`.
     pub address: String,
-    /// The certificate of the authority that signs the certificates of the servers, as PEM.
+    /// The cluster's CA certificate, as PEM.
     pub authority: String,
     pub token: String,
 }
@@ -49,18 +50,34 @@ impl Interceptor for Bearer {
     }
 }
 
+/// Why a client cannot be configured. Network errors surface later, on the first call.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// The address or a certificate is malformed.
+    #[error("`{address}`: {source}")]
+    Endpoint { address: String, source: Error },
+    #[error("the token has invalid characters")]
+    InvalidToken,
+}
+
+/// An authenticated client for the `Cluster` service.
 pub type Client = ClusterClient<InterceptedService<Channel, Bearer>>;
 
-/// The first call opens the connection.
+/// Creates a client that connects on its first call. Must be called inside a Tokio runtime.
 ///
 /// # Errors
 /// When the address, the certificate or the token cannot be used.
-pub fn connect(credentials: &Credentials) -> Result<Client, String> {
-    let channel = secure_channel(&credentials.address, &credentials.authority)
-        .map_err(|error| error.to_string())?;
+pub fn connect(credentials: &Credentials) -> Result<Client, ConnectError> {
+    let channel =
+        secure_channel(&credentials.address, &credentials.authority).map_err(|source| {
+            ConnectError::Endpoint {
+                address: credentials.address.clone(),
+                source,
+            }
+        })?;
     let mut token: MetadataValue<Ascii> = format!("Bearer {}", credentials.token)
         .parse()
-        .map_err(|_| "the token has invalid characters".to_owned())?;
+        .map_err(|_| ConnectError::InvalidToken)?;
     token.set_sensitive(true);
     let client = ClusterClient::with_interceptor(channel, Bearer(token));
     Ok(client
@@ -68,10 +85,10 @@ pub fn connect(credentials: &Credentials) -> Result<Client, String> {
         .max_encoding_message_size(MAX_MESSAGE))
 }
 
-/// A connection to a server whose certificate this authority has signed. The first call opens it.
+/// Creates a lazily connected TLS channel that trusts only the given CA certificate (PEM).
 ///
 /// # Errors
-/// When the address or the certificate of the authority cannot be used.
+/// When the address or the CA certificate is invalid.
 pub fn secure_channel(address: &str, authority: &str) -> Result<Channel, Error> {
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(authority))

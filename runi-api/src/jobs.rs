@@ -1,9 +1,9 @@
-//! What members, agents and commands have to know about erasures and replays.
+//! Helpers for jobs: erasures and replays.
 
 use crate::v1::replay::Action;
 use crate::v1::{Job, StartJobRequest};
 
-/// The greatest size of the request of a job, and of its output, in bytes.
+/// The maximum size of the request of a job, and of its output, in bytes.
 pub const MAX_JOB: usize = 3 << 20;
 
 impl StartJobRequest {
@@ -25,7 +25,7 @@ impl StartJobRequest {
 }
 
 impl Job {
-    /// Whether the run does something else than running its scenario.
+    /// Whether the run is a job rather than an ordinary scenario run.
     #[must_use]
     pub fn is_some(self) -> bool {
         self != Self::NoJob

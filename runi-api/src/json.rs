@@ -1,4 +1,4 @@
-//! Messages as JSON, as protobuf defines it.
+//! The [ProtoJSON](https://protobuf.dev/programming-guides/json/) form of API messages.
 
 use crate::DESCRIPTORS;
 use prost::{Message, Name};
@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 pub static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).unwrap_or_default());
 
-/// Fields with default values are left out.
+/// Fields with default values are omitted.
 pub fn value<M: Message + Name>(message: &M) -> Value {
     let dynamic = POOL
         .get_message_by_name(&M::full_name())

@@ -1,14 +1,40 @@
-//! The interface of a cluster, as `proto/runi/v1/cluster.proto` defines it, and a client.
+//! The cluster API: generated gRPC messages and services, and a client.
+//!
+//! `proto/runi/v1/cluster.proto` is the source of truth for gRPC, REST and the OpenAPI document.
+//!
+//! | Service | Used by | Credential |
+//! |---|---|---|
+//! | `Cluster` | users and automation, through [`connect`] | bearer token |
+//! | `Logins` | users and CI jobs | OIDC ID token |
+//! | `Nodes` | joining nodes | join token |
+//! | `Agents` | node agents | mTLS certificate |
+//!
+//! # Example
+//!
+//! ```
+//! use runi_api::v1::ListRunsRequest;
+//!
+//! let request = ListRunsRequest {
+//!     workspace: "shop".to_owned(),
+//!     page_size: 20,
+//!     ..Default::default()
+//! };
+//!
+//! // The REST API uses the same messages, as JSON.
+//! assert_eq!(runi_api::json::value(&request)["pageSize"], 20);
+//! ```
 
 mod client;
-mod invitation;
 mod jobs;
+mod join_token;
 pub mod json;
 mod overrides;
 
-pub use client::{Client, Credentials, LoginsClient, SERVER_NAME, connect, secure_channel};
-pub use invitation::{Invitation, Location, audience};
+pub use client::{
+    Client, ConnectError, Credentials, LoginsClient, SERVER_NAME, connect, secure_channel,
+};
 pub use jobs::MAX_JOB;
+pub use join_token::{JoinToken, Location, ParseTokenError, audience};
 
 use std::fmt;
 
@@ -21,13 +47,14 @@ pub mod v1 {
 /// The descriptors of all messages and services, with their HTTP routes and comments.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// The greatest size of a message in bytes. Artifacts are the largest ones.
+/// The maximum size of a message in bytes. Artifacts are the largest ones.
 pub const MAX_MESSAGE: usize = 64 << 20;
 
-/// The metadata of an answer, once for each thing that the caller may not have meant although the call has succeeded. Its values are UTF-8.
+/// The response metadata key for warnings on a successful call. It may repeat, and its values are
+/// UTF-8.
 pub const WARNING: &str = "runi-warning-bin";
 
-/// Messages with secrets show only their names.
+/// Implements a redacted `Debug` for messages that carry secrets.
 macro_rules! without_content {
     ($($message:ident)*) => {
         $(impl fmt::Debug for v1::$message {
@@ -38,5 +65,5 @@ macro_rules! without_content {
     };
 }
 
-without_content!(BackupPart Certificate JoinRequest JoinResponse JoinToken LogInRequest MemberKeys NewAccount NewToken SetSecretRequest Start);
+without_content!(BackupPart Certificate JoinRequest JoinResponse CreateJoinTokenResponse LogInRequest ServerKeys NewAccount NewToken SetSecretRequest Start);
 without_content!(Erasure JobOutput Replay StartJobRequest);

@@ -1,4 +1,4 @@
-//! How members, agents and commands name an override.
+//! Names and display formats for overrides.
 
 use crate::v1::Override;
 use std::fmt;

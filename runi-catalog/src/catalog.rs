@@ -1,4 +1,4 @@
-//! The datasets that the scenarios of one environment read and write, and which are made from which.
+//! The datasets of one environment, with dataset-level and column-level lineage.
 
 use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
@@ -25,22 +25,22 @@ pub struct Catalog {
     by_id: BTreeMap<String, usize>,
 }
 
-/// What a sink writes, or an input: what a source reads, if no sink of the workspace writes it.
+/// The output of a sink, or an external input that no sink in the workspace writes.
 #[derive(Debug, Default)]
 pub struct Dataset {
     pub id: String,
     pub herd: String,
     /// A path, or the address of a file or a table.
     pub place: String,
-    /// Such as `parquet`.
+    /// For example, `parquet`.
     pub format: &'static str,
     pub contract: Option<Arc<ContractBinding>>,
-    pub columns: Vec<Column>,
+    pub columns: Vec<DatasetColumn>,
     /// `None` for an input.
-    pub writer: Option<Writer>,
+    pub writer: Option<DatasetWriter>,
     /// The scenarios of its herd that read it.
     pub readers: BTreeSet<String>,
-    /// Those of [`Self::scenarios`] that use this place only because of an override.
+    /// Those of [`Self::scenarios`] that use this location only because of an override.
     pub moved: BTreeSet<String>,
     /// Whether the workspace does not declare it, so that it ends with an override.
     pub is_temporary: bool,
@@ -49,7 +49,7 @@ pub struct Dataset {
 }
 
 #[derive(Debug)]
-pub struct Writer {
+pub struct DatasetWriter {
     pub scenario: String,
     pub sink: String,
     pub is_quarantine: bool,
@@ -60,7 +60,7 @@ pub struct Writer {
 pub(crate) type ColumnAt = (usize, usize);
 
 #[derive(Debug)]
-pub struct Column {
+pub struct DatasetColumn {
     pub name: String,
     pub ty: DataType,
     pub mask: Option<Mask>,
@@ -70,7 +70,7 @@ pub struct Column {
     pub downstream: BTreeSet<ColumnAt>,
 }
 
-impl Column {
+impl DatasetColumn {
     fn new(name: &str, ty: &DataType, mask: Option<Mask>) -> Self {
         let (upstream, downstream) = (BTreeSet::new(), BTreeSet::new());
         Self {
@@ -118,7 +118,8 @@ fn dataset_id(workspace: &str, environment: &str, herd: &str, place: &str) -> St
     hash.to_hex().chars().take(16).collect()
 }
 
-/// Where a sink writes. With `outputs`, an environment writes somewhere else than the scenario says.
+/// Where a sink writes. With `outputs`, an environment writes somewhere else than the scenario
+/// says.
 #[must_use]
 pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> String {
     let path = &sink.location.path;
@@ -186,7 +187,8 @@ impl Catalog {
                 catalog.add_output(pipeline, sink, &place(sink, environment, outputs))
             })
             .collect();
-        // Each sink is a node, and then each source. So the rules that order scenarios also decide which source reads which sink.
+        // Each sink is a node, and then each source. So the rules that order scenarios also decide
+        // which source reads which sink.
         let paths = |sink: &SinkNode| {
             [
                 Some(sink.location.path.clone()),
@@ -238,7 +240,7 @@ impl Catalog {
         catalog
     }
 
-    /// Notes which scenarios use other places than in the catalog that the workspace declares.
+    /// Notes which scenarios use other locations than in the catalog that the workspace declares.
     pub fn note_moves(&mut self, declared: &Self) {
         let sink = |dataset: &Dataset| dataset.writer.as_ref().map(|writer| writer.sink.clone());
         for dataset in &mut self.datasets {
@@ -280,12 +282,12 @@ impl Catalog {
 
     /// A column and its dataset.
     #[must_use]
-    pub fn column(&self, (dataset, column): ColumnAt) -> Option<(&Dataset, &Column)> {
+    pub fn column(&self, (dataset, column): ColumnAt) -> Option<(&Dataset, &DatasetColumn)> {
         let dataset = self.datasets.get(dataset)?;
         Some((dataset, dataset.columns.get(column)?))
     }
 
-    /// The position of the dataset of the scenario's herd at a place. Adds it if it is new.
+    /// The position of the dataset of the scenario's herd at a location. Adds it if it is new.
     fn add(&mut self, pipeline: &Pipeline, place: &str, location: &Location) -> usize {
         let herd = pipeline.herd_in(&self.workspace);
         let id = dataset_id(&self.workspace, &self.environment, &herd, place);
@@ -305,7 +307,7 @@ impl Catalog {
         let at = self.add(pipeline, place, &sink.location);
         if let Some(dataset) = self.datasets.get_mut(at) {
             let is_quarantine = sink.route == Route::Invalid;
-            dataset.writer = Some(Writer {
+            dataset.writer = Some(DatasetWriter {
                 scenario: pipeline.slug.clone(),
                 sink: sink.name.clone(),
                 is_quarantine,
@@ -315,7 +317,7 @@ impl Catalog {
             dataset.columns = sink
                 .columns
                 .iter()
-                .map(|column| Column::new(&column.name, &column.ty, column.mask.clone()))
+                .map(|column| DatasetColumn::new(&column.name, &column.ty, column.mask.clone()))
                 .collect();
         }
         at
@@ -342,7 +344,7 @@ impl Catalog {
                 {
                     dataset
                         .columns
-                        .push(Column::new(&column.name, &column.ty, None));
+                        .push(DatasetColumn::new(&column.name, &column.ty, None));
                 }
             }
         }
@@ -410,7 +412,7 @@ impl Catalog {
         ))
     }
 
-    fn column_mut(&mut self, (dataset, column): ColumnAt) -> Option<&mut Column> {
+    fn column_mut(&mut self, (dataset, column): ColumnAt) -> Option<&mut DatasetColumn> {
         self.datasets.get_mut(dataset)?.columns.get_mut(column)
     }
 }

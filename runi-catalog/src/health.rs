@@ -1,4 +1,4 @@
-//! Whether a dataset is good, and why not.
+//! Dataset health, derived from the latest runs.
 
 use crate::catalog::Dataset;
 use runi_api::v1::RunSummary;
@@ -6,9 +6,9 @@ use runi_api::v1::run::State;
 use runi_model::text::{age, number, plural};
 use std::time::{Duration, SystemTime};
 
-/// What is known about the runs of a scenario.
+/// What is known about a scenario's runs.
 #[derive(Debug, Clone, Default)]
-pub struct Outcome {
+pub struct RunOutcomes {
     /// The last run that has ended, unless it was cancelled.
     pub last: Option<RunSummary>,
     /// Whether the viewer may not see runs. It learns only the health.
@@ -19,14 +19,14 @@ pub struct Outcome {
     pub late: Option<Duration>,
 }
 
-impl Outcome {
+impl RunOutcomes {
     /// The last run, if the viewer may see it.
     pub(crate) fn shown_run(&self) -> Option<&RunSummary> {
         self.last.as_ref().filter(|_| !self.is_hidden)
     }
 }
 
-/// The worst comes first.
+/// The health of a dataset, ordered from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
     Failed,
@@ -61,9 +61,10 @@ impl Health {
         }
     }
 
-    /// The health of a dataset, and the reason for it. The reason is empty if the name says everything.
+    /// The health of a dataset, and the reason for it. The reason is empty if the name says
+    /// everything.
     #[must_use]
-    pub fn of(dataset: &Dataset, outcome: &Outcome, now: SystemTime) -> (Self, String) {
+    pub fn of(dataset: &Dataset, outcome: &RunOutcomes, now: SystemTime) -> (Self, String) {
         let (health, reason) = Self::with_reason(dataset, outcome, now);
         (
             health,
@@ -75,7 +76,7 @@ impl Health {
         )
     }
 
-    fn with_reason(dataset: &Dataset, outcome: &Outcome, now: SystemTime) -> (Self, String) {
+    fn with_reason(dataset: &Dataset, outcome: &RunOutcomes, now: SystemTime) -> (Self, String) {
         if dataset.writer.is_none() {
             return (Self::Input, String::new());
         }

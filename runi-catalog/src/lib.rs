@@ -1,12 +1,26 @@
-//! The datasets of a workspace, their lineage, and the pages that show them. A cluster serves these pages, and `runi dashboard --out` writes
-//! them to files.
+//! The data catalog: datasets, lineage, health, and the dashboard pages that show them.
 //!
-//! ```text
-//! catalog   the datasets that scenarios read and write, and which are made from which
-//! summary   what is kept of a run
-//! health    whether a dataset is good, and why not
-//! pages     HTML
-//! web       what each server of the pages has to check and to send
+//! - [`Catalog`] derives datasets and column-level lineage from compiled pipelines.
+//! - [`summarize`] reduces a run to the bounded summary that a dataset's history keeps.
+//! - [`Health`] rates a dataset by its latest runs.
+//! - [`pages`] renders HTML, which a cluster serves and `runi dashboard --out` writes to files.
+//! - [`web`] has the origin checks and security headers for serving those pages.
+//!
+//! # Example
+//!
+//! ```
+//! use runi_api::v1::Run;
+//! use runi_api::v1::run::State;
+//!
+//! let run = Run {
+//!     scenario: "load-orders".to_owned(),
+//!     state: State::Failed.into(),
+//!     ..Default::default()
+//! };
+//!
+//! // A run that failed before it wrote a record has no row counts.
+//! let summary = runi_catalog::summarize(&run);
+//! assert_eq!((summary.state(), summary.rows_read), (State::Failed, 0));
 //! ```
 
 mod catalog;
@@ -15,6 +29,6 @@ pub mod pages;
 mod summary;
 pub mod web;
 
-pub use catalog::{Catalog, Column, Dataset, Writer, place};
-pub use health::{Health, Outcome};
+pub use catalog::{Catalog, Dataset, DatasetColumn, DatasetWriter, place};
+pub use health::{Health, RunOutcomes};
 pub use summary::summarize;

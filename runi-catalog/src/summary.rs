@@ -1,13 +1,13 @@
-//! What is kept of a run. A summary is small, so that a scenario can have a long history.
+//! Run summaries. They are bounded in size, so that a scenario can keep a long history.
 
 use runi_api::v1::{BrokenRule, CheckResult, Run, RunSummary};
 use runi_model::record::{RunRecord, StageKind};
 use std::cmp::Reverse;
 
-/// The greatest number of checks, of broken rules, and of characters in a text.
+/// The maximum number of checks, of broken rules, and of characters in a text.
 const MAX_ITEMS: usize = 20;
 const MAX_TEXT: usize = 300;
-/// The greatest number of sinks.
+/// The maximum number of sinks.
 const MAX_SINKS: usize = 200;
 
 fn short(text: &str) -> String {

@@ -1,4 +1,4 @@
-//! What each server of the pages has to check and to send.
+//! Origin checks and security headers for every server that hosts the dashboard.
 
 use crate::pages::ASSETS;
 use http::header::{
@@ -9,22 +9,34 @@ use http::uri::Authority;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use runi_api::v1::Page;
 
-/// Pages load only their own style and script, so text in a name could do nothing even if it were not escaped.
+/// The Content Security Policy. Pages load only their own style and script, which backs up HTML
+/// escaping.
 pub(crate) const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src data:; form-action 'self'; base-uri 'none'";
 
-/// The names under which a machine reaches itself.
+/// The names under which a node reaches itself.
 pub const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 
-/// Refuses requests that another site may have caused: those for an unknown host, as after DNS rebinding, and those from another origin.
-/// `scheme` is `http` or `https`, and `is_own` gets a host in lower case, without its port.
+/// Why a request may have been caused by another site. The messages are shown on error pages.
+#[derive(Debug, thiserror::Error)]
+pub enum OriginError {
+    #[error("The request names no host.")]
+    MissingHost,
+    #[error("The dashboard is not served under the name `{0}`.")]
+    UnknownHost(String),
+    #[error("The request does not come from the dashboard itself.")]
+    CrossOrigin,
+}
+
+/// Protects against DNS rebinding and CSRF by checking `Host` and `Origin`. `scheme` is `http` or
+/// `https`; `is_own` receives the lowercase host without its port.
 ///
 /// # Errors
-/// The reason, for people.
+/// When the host is missing or unknown, or the request is cross-origin.
 pub fn check_site<B>(
     request: &Request<B>,
     scheme: &str,
     is_own: impl Fn(&str) -> bool,
-) -> Result<(), String> {
+) -> Result<(), OriginError> {
     let header = || {
         request
             .headers()
@@ -39,12 +51,9 @@ pub fn check_site<B>(
         .authority()
         .cloned()
         .or_else(header)
-        .ok_or("The request names no host.")?;
+        .ok_or(OriginError::MissingHost)?;
     if !is_own(&authority.host().to_ascii_lowercase()) {
-        return Err(format!(
-            "The dashboard is not served under the name `{}`.",
-            authority.host()
-        ));
+        return Err(OriginError::UnknownHost(authority.host().to_owned()));
     }
     match request.headers().get(ORIGIN) {
         Some(origin)
@@ -56,11 +65,11 @@ pub fn check_site<B>(
         }
         // Browsers name the origin of each form.
         None if matches!(*request.method(), Method::GET | Method::HEAD) => Ok(()),
-        _ => Err("The request does not come from the dashboard itself.".to_owned()),
+        _ => Err(OriginError::CrossOrigin),
     }
 }
 
-/// The answer with a page.
+/// The response with a page.
 #[must_use]
 pub fn html(status: StatusCode, page: String) -> Response<String> {
     respond(status, "text/html; charset=utf-8", page)
@@ -75,7 +84,7 @@ pub fn page(page: Page) -> Response<String> {
     html(status.unwrap_or(StatusCode::BAD_GATEWAY), page.html)
 }
 
-/// The answer with the style or the script. `None` for other names.
+/// The response with the style or the script. `None` for other names.
 #[must_use]
 pub fn asset(name: &str) -> Option<Response<String>> {
     ASSETS

@@ -23,11 +23,11 @@ pub(crate) struct Cluster {
     login: RefCell<Login>,
 }
 
-/// How long a member may take for its first answer. A machine can accept connections although its programs do not run. A member
+/// How long a server may take for its first answer. A node can accept connections although its programs do not run. A server
 /// waits 3 s before it says that the cluster has no leader.
 const ANSWER: Duration = Duration::from_secs(4);
 /// How long a call is repeated while the cluster elects a leader.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cluster {
     pub(crate) fn connect() -> Result<Self, CommandError> {
@@ -74,22 +74,22 @@ impl Cluster {
         Ok(is_renewed)
     }
 
-    /// Remembers the other members, for the time when this one does not answer.
+    /// Remembers the other servers, for the time when this one does not answer.
     fn learn_addresses(&self) -> Result<(), CommandError> {
         let status = self.call_within(ANSWER, async |client| {
             client.get_status(GetStatusRequest {}).await
         })?;
         let addresses: Vec<String> = status
-            .members
+            .servers
             .into_iter()
-            .map(|member| member.address)
+            .map(|server| server.address)
             .collect();
         let known = self.login().location().addresses;
         let is_known = addresses.iter().all(|address| known.contains(address));
         if is_known && addresses.len() == known.len() || addresses.is_empty() {
             return Ok(());
         }
-        // The address that works is kept, because this machine may not reach the others.
+        // The address that works is kept, because this node may not reach the others.
         let own = self.client()?.0;
         let others = addresses.into_iter().filter(|address| *address != own);
         let login = self
@@ -105,7 +105,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes a call, and repeats it while the member does not answer or the cluster has no leader. The cluster may get the call twice, so a second
+    /// Makes a call, and repeats it while the server does not answer or the cluster has no leader. The cluster may get the call twice, so a second
     /// one must change nothing.
     pub(crate) fn call<T>(
         &self,
@@ -145,7 +145,7 @@ impl Cluster {
         })
     }
 
-    /// The same, but each member has to answer within a time.
+    /// The same, but each server has to answer within a time.
     fn call_within<T>(
         &self,
         limit: Duration,
@@ -171,21 +171,21 @@ impl Cluster {
                     continue;
                 }
             }
-            // A member that did not run for a while knows nothing of the new leader yet.
-            if called.elapsed() > PATIENCE {
+            // A server that did not run for a while knows nothing of the new leader yet.
+            if called.elapsed() > TIMEOUT {
                 start = Instant::now();
             }
             // The other reason is that the connection cannot be opened.
             let has_answered = status.message().contains("leader");
             unreachable = if has_answered { 0 } else { unreachable + 1 };
             let is_transient = matches!(status.code(), Code::Unavailable | Code::Unknown)
-                && start.elapsed() < PATIENCE;
+                && start.elapsed() < TIMEOUT;
             if has_answered {
                 no_leader = Some((status.clone(), address.clone()));
             }
             // A connection may have been closed while this command did something else. The second call opens it again.
             if !is_transient || unreachable > self.clients.borrow().len() {
-                // What a member has said explains more than that another one does not answer.
+                // What a server has said explains more than that another one does not answer.
                 let (status, address) = no_leader
                     .filter(|_| !has_answered && status.code() == Code::Unavailable)
                     .unwrap_or((status, address));
@@ -202,7 +202,7 @@ impl Cluster {
         let first = self.clients.borrow().front().cloned();
         first.ok_or_else(|| {
             CommandError::environment("the credentials have no address")
-                .hint("`runi up` on this machine writes new ones")
+                .hint("`runi up` on this node writes new ones")
         })
     }
 
@@ -296,7 +296,7 @@ impl Cluster {
     }
 }
 
-/// A client for each member.
+/// A client for each server.
 fn clients(runtime: &Runtime, login: &Login) -> Result<VecDeque<(String, Client)>, CommandError> {
     let Location {
         addresses,

@@ -20,7 +20,7 @@ pub(crate) const VARIABLE: &str = "RUNI_CLUSTER";
 /// What `runi up` writes for the user, so that other commands find the cluster.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Login {
-    /// Of the members. Any of them answers.
+    /// Of the servers. Any of them answers.
     addresses: Vec<String>,
     authority: String,
     token: String,
@@ -162,7 +162,7 @@ impl Login {
         }
     }
 
-    /// The location for other machines, which cannot use the loopback addresses of this one.
+    /// The location for other nodes, which cannot use the loopback addresses of this one.
     pub(crate) fn public_location(&self) -> Location {
         let is_public = |address: &&String| {
             address
@@ -236,7 +236,7 @@ impl Login {
         })
     }
 
-    /// The file with the credentials for the cluster of this machine.
+    /// The file with the credentials for the cluster of this node.
     pub(crate) fn path() -> Result<PathBuf, CommandError> {
         match std::env::var_os(VARIABLE) {
             Some(path) => Ok(path.into()),
@@ -286,7 +286,7 @@ impl Login {
         &self.authority
     }
 
-    /// The same credentials, with the address of a member that has started.
+    /// The same credentials, with the address of a server that has started.
     pub(crate) fn at(mut self, address: String) -> Self {
         self.addresses.retain(|known| *known != address);
         self.addresses.insert(0, address);
@@ -306,7 +306,7 @@ pub(crate) fn providers(location: &Location) -> Result<Vec<Provider>, CommandErr
     .providers)
 }
 
-/// Makes a call that needs no credentials, to the first member that answers.
+/// Makes a call that needs no credentials, to the first server that answers.
 fn public<T>(
     location: &Location,
     call: impl AsyncFn(LoginsClient) -> Result<Response<T>, Status>,

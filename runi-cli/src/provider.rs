@@ -17,7 +17,7 @@ use oauth2::{
 };
 use runi_api::Location;
 use runi_api::v1::Provider;
-use runi_cluster::{Endpoints, http};
+use runi_cluster::{OidcEndpoints, http};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -89,7 +89,7 @@ fn reason<E: std::error::Error, T: ErrorResponse + std::fmt::Display>(
     }
 }
 
-fn program(provider: &Provider, endpoints: &Endpoints) -> Result<Program, CommandError> {
+fn program(provider: &Provider, endpoints: &OidcEndpoints) -> Result<Program, CommandError> {
     let tokens = endpoints
         .token_endpoint
         .clone()
@@ -123,7 +123,7 @@ pub(crate) fn ask_user(
     is_here: bool,
     shell: &Shell,
 ) -> Result<Confirmation, CommandError> {
-    let endpoints = Endpoints::of(&provider.issuer).map_err(|error| failed(provider, error))?;
+    let endpoints = OidcEndpoints::of(&provider.issuer).map_err(|error| failed(provider, error))?;
     let program = program(provider, &endpoints)?;
     let scopes = SCOPES
         .into_iter()
@@ -249,7 +249,7 @@ pub(crate) fn ask_again(
     provider: &Provider,
     refresh_token: &str,
 ) -> Result<Confirmation, CommandError> {
-    let endpoints = Endpoints::of(&provider.issuer).map_err(|error| failed(provider, error))?;
+    let endpoints = OidcEndpoints::of(&provider.issuer).map_err(|error| failed(provider, error))?;
     let token = RefreshToken::new(refresh_token.to_owned());
     let answer = program(provider, &endpoints)?
         .exchange_refresh_token(&token)

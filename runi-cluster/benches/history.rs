@@ -1,4 +1,4 @@
-//! Gives each scenario of a stopped member a history, as if it had run for months. Running a million times would take days.
+//! Gives each scenario of a stopped server a history, as if it had run for months. Running a million times would take days.
 //!
 //! ```text
 //! history STATE RUNS

@@ -18,11 +18,11 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use http::uri::PathAndQuery;
 use runi_api::v1::agents_client::AgentsClient;
-use runi_api::v1::machines_client::MachinesClient;
+use runi_api::v1::nodes_client::NodesClient;
 use runi_api::v1::{
-    AttendRequest, CheckAccessRequest, JoinRequest, Resources, SetSecretRequest, order,
+    CheckAccessRequest, JoinRequest, RegisterRequest, Resources, SetSecretRequest, order,
 };
-use runi_api::{Credentials, Invitation, SERVER_NAME, connect, secure_channel};
+use runi_api::{Credentials, JoinToken, SERVER_NAME, connect, secure_channel};
 use serde_json::json;
 use std::error::Error;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ const NAMES: usize = 1000;
 /// How long a client waits for an answer before it tries the next address.
 const ATTEMPT: Duration = Duration::from_millis(500);
 /// After this time without a success, a client gives up.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How many calls have failed.
 static REPEATED: AtomicUsize = AtomicUsize::new(0);
 
@@ -140,7 +140,7 @@ async fn succeed(clients: &mut [Client], is_put: bool, name: &str) -> Result<(),
         };
         let answer = timeout(ATTEMPT, client.call(is_put, name.to_owned())).await;
         match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
-            Err(error) if start.elapsed() > PATIENCE => return Err(error),
+            Err(error) if start.elapsed() > TIMEOUT => return Err(error),
             Err(_) => clients.rotate_left(1),
             Ok(()) => return Ok(()),
         }
@@ -176,26 +176,26 @@ async fn drive(
 
 /// Joins a cluster as an agent with 64 cores, which accepts runs and does nothing.
 async fn attend(
-    invitation: Arc<Invitation>,
+    join_token: Arc<JoinToken>,
     name: String,
     started: mpsc::UnboundedSender<Instant>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let address = invitation
+    let address = join_token
         .addresses
         .first()
         .ok_or("the token has no address")?;
-    let mut machines = MachinesClient::new(secure_channel(address, &invitation.authority)?);
-    let joined = machines
+    let mut nodes = NodesClient::new(secure_channel(address, &join_token.authority)?);
+    let joined = nodes
         .join(JoinRequest {
-            secret: invitation.secret.clone(),
+            secret: join_token.secret.clone(),
             name: name.clone(),
-            member: false,
+            server: false,
             attempt: name.clone(),
         })
         .await?
         .into_inner();
     let tls = ClientTlsConfig::new()
-        .ca_certificate(Certificate::from_pem(&invitation.authority))
+        .ca_certificate(Certificate::from_pem(&join_token.authority))
         .domain_name(SERVER_NAME);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?
         .tls_config(tls.identity(Identity::from_pem(joined.certificate, joined.key)))?;
@@ -204,14 +204,14 @@ async fn attend(
         memory: 256 << 30,
         io: 0,
     });
-    let request = AttendRequest {
+    let request = RegisterRequest {
         name,
         capacity,
         herds: vec!["*".to_owned()],
-        ..AttendRequest::default()
+        ..RegisterRequest::default()
     };
     let mut orders = AgentsClient::new(endpoint.connect().await?)
-        .attend(request)
+        .register(request)
         .await?
         .into_inner();
     tokio::spawn(async move {
@@ -230,11 +230,11 @@ async fn place(
     count: usize,
     runs: usize,
 ) -> Result<f64, Box<dyn Error + Send + Sync>> {
-    let invitation: Arc<Invitation> = Arc::new(token.parse()?);
+    let join_token: Arc<JoinToken> = Arc::new(token.parse()?);
     let (started, mut starts) = mpsc::unbounded_channel();
     let agents = stream::iter(0..count).map(|number| {
         attend(
-            Arc::clone(&invitation),
+            Arc::clone(&join_token),
             format!("a{number}"),
             started.clone(),
         )

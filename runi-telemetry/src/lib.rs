@@ -116,7 +116,7 @@ impl Telemetry {
 
     /// Logs what has happened to a machine of the cluster.
     pub fn note(&self, machine: &str, message: &str) {
-        let attributes = vec![("runi.machine", machine.into())];
+        let attributes = vec![("runi.node", machine.into())];
         self.log(&[Record {
             time: SystemTime::now(),
             level: Level::Info,

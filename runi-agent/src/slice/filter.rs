@@ -1,4 +1,4 @@
-//! The system calls that a process in a slice can make: those that Runi needs to read, compute and write. All others do not exist for it.
+//! The seccomp allowlist: only the system calls that Runi needs to read, compute and write.
 
 use libc as c;
 use seccompiler::{
@@ -75,7 +75,8 @@ pub(super) fn install() -> io::Result<()> {
     let architecture = std::env::consts::ARCH
         .try_into()
         .map_err(io::Error::other)?;
-    // Libraries then use another call, such as `clone` instead of `clone3`, whose flags no filter can read.
+    // Libraries then use another call, such as `clone` instead of `clone3`, whose flags no filter
+    // can read.
     let missing = SeccompAction::Errno(c::ENOSYS as u32);
     let filter = SeccompFilter::new(rules, missing, SeccompAction::Allow, architecture)
         .map_err(io::Error::other)?;

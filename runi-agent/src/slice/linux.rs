@@ -1,4 +1,4 @@
-//! Isolates a process with the means of Linux, in this order:
+//! Sandboxes a process on Linux, in this order:
 //!
 //! 1. It joins its control groups, which limit memory, CPU and the number of threads.
 //! 2. It gets namespaces of its own: users, files, processes, names, and perhaps a network without connections.
@@ -72,7 +72,7 @@ pub(super) fn enter(slice: &Slice) -> io::Result<()> {
     network::serve(listeners)
 }
 
-/// The root has only the declared files. This also holds if somebody finds a way to mount others.
+/// Applies Landlock as a second line of defense, in case the process manages to mount other files.
 fn restrict_files(slice: &Slice) -> Result<(), landlock::RulesetError> {
     let abi = ABI::V5;
     let writable = slice
@@ -98,13 +98,14 @@ fn unshare(namespaces: UnshareFlags) -> rustix::io::Result<()> {
     unsafe { rustix::thread::unshare_unsafe(namespaces) }
 }
 
-/// Returns the new process in the old one, and `None` in the new one.
+/// Returns the child's pid in the parent, and `None` in the child.
 #[allow(unsafe_code)]
 fn fork() -> io::Result<Option<Pid>> {
     if std::fs::read_dir("/proc/self/task")?.count() != 1 {
         return Err(io::Error::other("a slice needs a process with one thread"));
     }
-    // SAFETY: The process has only this thread, so no lock is held by a thread that the new process lacks.
+    // SAFETY: The process has only this thread, so no lock is held by a thread that the new process
+    // lacks.
     let child = unsafe { libc::fork() };
     if child < 0 {
         Err(io::Error::last_os_error())
@@ -113,7 +114,8 @@ fn fork() -> io::Result<Option<Pid>> {
     }
 }
 
-/// Waits until the process has ended. `false` if the agent dies before, which closes the standard input of this process.
+/// Waits until the process has ended. `false` if the agent dies before, which closes the standard
+/// input of this process.
 fn agent_outlives(child: Pid) -> bool {
     let Ok(process) = pidfd_open(child, PidfdFlags::empty()) else {
         return false;
@@ -137,7 +139,7 @@ fn agent_outlives(child: Pid) -> bool {
 
 /// Waits until the process in the slice has ended, and ends in the same way.
 fn wait(child: Pid) -> ! {
-    // The agent sends signals to both processes. This one goes on until the other one has ended.
+    // The agent sends signals to both processes. This one continues until the other one has ended.
     for signal in [libc::SIGTERM, libc::SIGINT] {
         let _ = signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false)));
     }

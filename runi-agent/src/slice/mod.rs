@@ -1,7 +1,9 @@
-//! A slice: a process that sees only the files that a scenario declares, and may use only what its limits allow.
+//! A slice is a sandboxed process: it sees only the files that its scenario declares, within
+//! resource limits.
 //!
-//! The agent starts `runi slice` and writes a [`Slice`] to its standard input. The process then isolates itself with [`Slice::enter`], and goes
-//! on as the command that the slice names. So nothing has to be found in the new root, and secrets never leave the memory.
+//! The agent starts `runi slice` and writes a [`Slice`] to its standard input. The process
+//! sandboxes itself with [`Slice::enter`] and continues as the requested command. There is no
+//! `exec`, so the new root needs no binaries and secrets stay in memory.
 
 #[cfg(target_os = "linux")]
 mod filter;
@@ -19,7 +21,7 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 use zeroize::{Zeroize, Zeroizing};
 
-/// The socket file to the agent, inside of the slice.
+/// The socket file to the agent, inside the slice.
 pub(crate) const SOCKET: &str = "/run/network.sock";
 /// The directory for temporary files in the slice of a step.
 pub const SPILLS: &str = "/spills";
@@ -29,7 +31,8 @@ pub(crate) fn host_and_port(listed: &str) -> (&str, &str) {
     listed.rsplit_once(':').unwrap_or((listed, ""))
 }
 
-/// The address of a listed host, inside of the slice. All ports of a host have the same one, because a resolver may return only the first.
+/// The address of a listed host, inside the slice. All ports of a host have the same one, because a
+/// resolver may return only the first.
 pub(crate) fn address_of(listed: &str, hosts: &[String]) -> String {
     // No resolver is asked for an address.
     if let Ok(address) = host_and_port(listed).0.parse::<std::net::Ipv4Addr>() {
@@ -38,7 +41,7 @@ pub(crate) fn address_of(listed: &str, hosts: &[String]) -> String {
     let first = hosts
         .iter()
         .position(|other| host_and_port(other).0 == host_and_port(listed).0);
-    // The list may have one of these addresses, which Debian gives to the name of a machine.
+    // The list may have one of these addresses, which Debian gives to a node's name.
     let is_free = |address: &String| {
         hosts
             .iter()
@@ -66,10 +69,10 @@ pub struct Slice {
     pub(crate) mounts: Vec<Mount>,
     /// An empty directory, on which the new root is mounted.
     pub(crate) mount_point: PathBuf,
-    /// The control groups that the process joins.
+    /// The cgroups that the process joins.
     pub(crate) groups: Vec<PathBuf>,
     pub(crate) hostname: String,
-    /// Whether it may use the network of the machine.
+    /// Whether it may use the network of the node.
     pub(crate) network: bool,
     /// Without `network`, it can reach only these hosts with their ports.
     pub(crate) hosts: Vec<String>,
@@ -82,7 +85,7 @@ pub struct Slice {
     /// The steps of the run that have slices of their own, by name.
     #[serde(default)]
     pub steps: BTreeMap<String, StepSocket>,
-    /// What the scenarios whose outputs it reads have written last.
+    /// The latest outputs of the upstream scenarios.
     #[serde(default)]
     pub written: Vec<String>,
     /// By reference, such as `secret://finance/mask-key`.
@@ -116,7 +119,7 @@ impl fmt::Debug for Slice {
     }
 }
 
-/// A file or directory of the machine that is visible in a slice.
+/// A file or directory of the node that is visible in a slice.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Mount {
     /// Where it is visible.
@@ -132,7 +135,7 @@ impl Slice {
     /// Reads what the agent has written to the standard input.
     ///
     /// # Errors
-    /// When somebody else has started the process.
+    /// When the process was not started by an agent.
     pub fn from_agent() -> io::Result<Self> {
         let refused = |_| io::Error::other("only an agent can start a slice");
         let mut length = [0; 4];
@@ -144,7 +147,8 @@ impl Slice {
             .map_err(|_| io::Error::other("only an agent can start a slice"))
     }
 
-    /// What [`Self::from_agent`] reads. The agent keeps the input open, because the slice ends with it.
+    /// What [`Self::from_agent`] reads. The agent keeps the input open, because the slice ends with
+    /// it.
     ///
     /// # Errors
     /// When it is too long.
@@ -160,7 +164,8 @@ impl Slice {
         ))
     }
 
-    /// Whether it computes a step. Its standard output is then a socket that accepts connections from the run.
+    /// Whether it computes a step. Its standard output is then a socket that accepts connections
+    /// from the run.
     #[must_use]
     pub fn is_for_a_step(&self) -> bool {
         self.arguments.is_empty()
@@ -174,7 +179,7 @@ impl Slice {
             .collect()
     }
 
-    /// Isolates this process, which must have only one thread. Returns only inside of the slice.
+    /// Isolates this process, which must have only one thread. Returns only inside the slice.
     ///
     /// # Errors
     /// When the system does not allow it. The process must end then.

@@ -1,4 +1,5 @@
-//! The root of a slice: temporary directories, and the files that the scenario declares, under the same paths as outside.
+//! The root of a slice: temporary directories, and the files that the scenario declares, under the
+//! same paths as outside.
 
 use super::{Mount, Slice};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
@@ -18,7 +19,7 @@ pub(super) const TEMPORARY: &str = "/tmp";
 
 /// Files of the system that the resolver needs.
 const RESOLVER: &[&str] = &["/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf"];
-/// Certificates of the authorities that the system trusts.
+/// The system's CA certificates.
 const AUTHORITIES: &[&str] = &[
     "/etc/ssl",
     "/etc/pki",
@@ -119,7 +120,7 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
         .map_err(failed("protect", Path::new("/")))
 }
 
-/// Opens what a mount shows. Links that lead out of its base are refused.
+/// Opens what a mount shows. Links that lead out of its base are rejected.
 fn open(mount: &Mount) -> io::Result<OwnedFd> {
     let shown = mount.base.join(&mount.path);
     let base = openat(

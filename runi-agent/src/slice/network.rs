@@ -1,8 +1,10 @@
-//! The way from a slice to the hosts that its herd lists.
+//! Network egress from a slice to the hosts on its herd's allowlist.
 //!
-//! The slice has a network of its own without connections. In it, each listed host has an address such as `127.0.1.1`, where this process
-//! accepts connections. It passes them on through a socket file to the agent, which connects to the real host ([`crate::relay`]). So the name and
-//! the port are exactly those of the list, and the slice needs no resolver. A listed IPv4 address belongs to the slice itself there.
+//! The slice has a network of its own without connections. In it, each listed host has an address
+//! such as `127.0.1.1`, where this process accepts connections. It passes them on through a socket
+//! file to the agent, which connects to the real host ([`crate::relay`]). So the name and the port
+//! are exactly those of the list, and the slice needs no resolver. A listed IPv4 address belongs to
+//! the slice itself there.
 
 use super::{SOCKET, address_of, host_and_port};
 use std::collections::BTreeSet;
@@ -11,7 +13,8 @@ use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 
-/// Accepts connections for the listed hosts. Must be called before the process gives up its privileges.
+/// Accepts connections for the listed hosts. Must be called before the process gives up its
+/// privileges.
 pub(super) fn listen(hosts: &[String]) -> io::Result<Vec<(String, TcpListener)>> {
     if hosts.is_empty() {
         return Ok(Vec::new());
@@ -77,7 +80,8 @@ pub(super) fn serve(listeners: Vec<(String, TcpListener)>) -> io::Result<()> {
         let accept = move || {
             while let Ok((stream, _)) = listener.accept() {
                 let host = host.clone();
-                // Without a thread, the connection is closed, which is an error for whoever has opened it.
+                // Without a thread, the connection is closed, which is an error for whoever has
+                // opened it.
                 let _ = std::thread::Builder::new()
                     .name("network".to_owned())
                     .spawn(move || pass_on(&host, stream));

@@ -1,9 +1,9 @@
 //! The pages that only a cluster has.
 
 use super::parts::{badge, count, sentence, table, text, with_query};
-use super::{Name, Site};
+use super::{PageContext, PageName};
 use maud::{Markup, html};
-use runi_api::v1::{Agent, Member, Resources, Status};
+use runi_api::v1::{Agent, Resources, Server, Status};
 
 /// A herd, and what it does at the moment.
 #[derive(Debug, Default)]
@@ -12,7 +12,7 @@ pub struct HerdRow {
     pub doc: String,
     /// The members of each role.
     pub roles: Vec<(String, Vec<String>)>,
-    /// 0 stands for no limit.
+    /// 0 means no limit.
     pub quotas: Resources,
     pub used: Resources,
     pub running: u64,
@@ -32,11 +32,11 @@ fn usage(used: Resources, limits: Resources) -> [Markup; 2] {
 }
 
 #[must_use]
-pub fn herds(site: &Site<'_>, herds: &[HerdRow]) -> String {
+pub fn herds(site: &PageContext<'_>, herds: &[HerdRow]) -> String {
     let row = |herd: &HerdRow| {
         let [cores, memory] = usage(herd.used, herd.quotas);
         [
-            html! { a href=(with_query(&Name::Datasets.file(), &[("herd", &herd.name)])) { (herd.name) } small { (herd.doc) } },
+            html! { a href=(with_query(&PageName::Datasets.file(), &[("herd", &herd.name)])) { (herd.name) } small { (herd.doc) } },
             html! { @for (role, members) in &herd.roles { div { b { (role) } ": " (members.join(", ")) } } },
             count(herd.running),
             count(herd.waiting),
@@ -48,23 +48,23 @@ pub fn herds(site: &Site<'_>, herds: &[HerdRow]) -> String {
         @if herds.is_empty() { p { (sentence("You cannot `read:runs` in any herd, or no workspace is applied yet.")) } }
         @else { (table("Herds", ["Herd", "Roles", "#Running", "#Waiting", "#Cores", "#Memory"], herds.iter().map(row))) }
     };
-    site.page(Name::Herds, "Herds", &content)
+    site.page(PageName::Herds, "Herds", &content)
 }
 
 #[must_use]
-pub fn machines(site: &Site<'_>, status: &Status) -> String {
-    let member = |member: &Member| {
-        let state = match member {
-            Member {
+pub fn nodes(site: &PageContext<'_>, status: &Status) -> String {
+    let server = |server: &Server| {
+        let state = match server {
+            Server {
                 connected: false, ..
             } => ("failed", "Does not answer"),
-            Member {
+            Server {
                 disk_full: true, ..
             } => ("failed", "Disk is full"),
-            Member { leader: true, .. } => ("good", "Leads"),
+            Server { leader: true, .. } => ("good", "Leads"),
             _ => ("good", "Follows"),
         };
-        [text(&member.name), badge(state), text(&member.address)]
+        [text(&server.name), badge(state), text(&server.address)]
     };
     let agent = |agent: &Agent| {
         let state = match agent {
@@ -94,9 +94,9 @@ pub fn machines(site: &Site<'_>, status: &Status) -> String {
     };
     let content = html! {
         h2 { "Run scenarios" }
-        (table("Agents", ["Machine", "State", "Labels", "#Cores", "#Memory"], status.agents.iter().map(agent)))
+        (table("Agents", ["Node", "State", "Labels", "#Cores", "#Memory"], status.agents.iter().map(agent)))
         h2 { "Store the state" }
-        (table("Members", ["Machine", "State", "Address"], status.members.iter().map(member)))
+        (table("Servers", ["Node", "State", "Address"], status.servers.iter().map(server)))
     };
-    site.page(Name::Machines, "Machines", &content)
+    site.page(PageName::Nodes, "Nodes", &content)
 }

@@ -1,7 +1,7 @@
-//! What the herds have used in a month.
+//! The monthly cost page.
 
 use super::parts::{sentence, table, text, with_query};
-use super::{Name, Site};
+use super::{PageContext, PageName};
 use crate::summary::sum;
 use chrono::NaiveDate;
 use maud::{Markup, html};
@@ -14,7 +14,7 @@ const LINES: usize = 100;
 
 /// `report` has a line for each scenario, or for each dataset if `by_dataset` is set.
 #[must_use]
-pub fn cost(site: &Site<'_>, report: &CostReport, by_dataset: bool) -> String {
+pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> String {
     let money = |amount: f64| {
         if report.currency.is_empty() {
             String::new()
@@ -98,7 +98,7 @@ pub fn cost(site: &Site<'_>, report: &CostReport, by_dataset: bool) -> String {
     };
     let link = |to: &str, by_dataset: bool| {
         with_query(
-            &Name::Cost.file(),
+            &PageName::Cost.file(),
             &[("to", to), ("by", if by_dataset { "dataset" } else { "" })],
         )
     };
@@ -125,5 +125,5 @@ pub fn cost(site: &Site<'_>, report: &CostReport, by_dataset: bool) -> String {
             (table("Budgets", ["Herd", "State", "#Spent", "#Warns at", "#Stops at"], report.budgets.iter().map(budget)))
         }
     };
-    site.page(Name::Cost, "Cost", &content)
+    site.page(PageName::Cost, "Cost", &content)
 }

@@ -1,11 +1,11 @@
 //! The pages of one dataset.
 
 use super::datasets::contract;
-use super::lineage::{self, Label};
+use super::lineage::{self, NodeLabel};
 use super::parts::{ago, badge, facts, sentence, table, text, timestamp};
 use super::runs::{broken_rules, checks, run_table};
-use super::{Name, Row, Site};
-use crate::catalog::{Catalog, Column, ColumnAt, Dataset};
+use super::{DatasetRow, PageContext, PageName};
+use crate::catalog::{Catalog, ColumnAt, Dataset, DatasetColumn};
 use crate::health::Health;
 use maud::{Markup, html};
 use runi_api::v1::{Annotation, ContractVersion, RunSummary};
@@ -13,14 +13,14 @@ use runi_model::sql::Certainty;
 
 /// What was stored about a dataset over time, newest first.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct DatasetHistory {
     pub runs: Vec<RunSummary>,
     pub versions: Vec<ContractVersion>,
     pub annotations: Vec<Annotation>,
 }
 
 /// `None` if the viewer may not see the dataset.
-fn visible<'c>(site: &Site<'_>, catalog: &'c Catalog, at: usize) -> Option<&'c Dataset> {
+fn visible<'c>(site: &PageContext<'_>, catalog: &'c Catalog, at: usize) -> Option<&'c Dataset> {
     catalog
         .datasets
         .get(at)
@@ -28,19 +28,19 @@ fn visible<'c>(site: &Site<'_>, catalog: &'c Catalog, at: usize) -> Option<&'c D
 }
 
 fn column_link(dataset: &Dataset, column: usize) -> String {
-    format!("{}#column-{column}", Name::Columns(&dataset.id).file())
+    format!("{}#column-{column}", PageName::Columns(&dataset.id).file())
 }
 
 /// The dataset at the position `at` of its catalog. `health_of` gives the health of the others.
 #[must_use]
 pub fn dataset(
-    site: &Site<'_>,
-    row: Row<'_>,
+    site: &PageContext<'_>,
+    row: DatasetRow<'_>,
     at: usize,
-    history: &History,
+    history: &DatasetHistory,
     health_of: &dyn Fn(&Dataset) -> Health,
 ) -> String {
-    let Row {
+    let DatasetRow {
         catalog,
         dataset,
         outcome,
@@ -72,18 +72,18 @@ pub fn dataset(
         } else {
             (class, detail)
         };
-        Some(Label {
+        Some(NodeLabel {
             name: dataset.place.clone(),
             detail: detail.to_owned(),
             class,
-            link: Name::Dataset(&dataset.id).file(),
+            link: PageName::Dataset(&dataset.id).file(),
         })
     };
     let content = html! {
         p.verdict.(status.names().0) {
             (badge(status.names())) " " (sentence(&reason))
             @if status == Health::Input { "No scenario of this workspace writes it." }
-            @if let Some(last) = outcome.shown_run() { br; a href=(Name::Run(&last.id).file()) { "See the last run" } }
+            @if let Some(last) = outcome.shown_run() { br; a href=(PageName::Run(&last.id).file()) { "See the last run" } }
         }
         @if let Some(doc) = dataset.contract().map(|contract| &contract.doc).filter(|doc| !doc.is_empty()) { p.doc { (sentence(doc)) } }
         (about(site, row))
@@ -113,16 +113,16 @@ pub fn dataset(
             })))
         }
     };
-    site.page(Name::Datasets, &dataset.place, &content)
+    site.page(PageName::Datasets, &dataset.place, &content)
 }
 
 fn about(
-    site: &Site<'_>,
-    Row {
+    site: &PageContext<'_>,
+    DatasetRow {
         catalog,
         dataset,
         outcome,
-    }: Row<'_>,
+    }: DatasetRow<'_>,
 ) -> Markup {
     let of_contract = |fact: &dyn Fn(&runi_model::contract::Contract) -> Option<String>| {
         text(dataset.contract().and_then(fact).unwrap_or_default())
@@ -193,7 +193,7 @@ fn about(
 }
 
 fn column_table(dataset: &Dataset) -> Markup {
-    let row = |(at, column): (usize, &Column)| {
+    let row = |(at, column): (usize, &DatasetColumn)| {
         let field = dataset
             .contract()
             .and_then(|contract| contract.field(&column.name));
@@ -221,7 +221,7 @@ fn column_table(dataset: &Dataset) -> Markup {
 
 /// The lineage of each column of the dataset at the position `at`.
 #[must_use]
-pub fn columns(site: &Site<'_>, catalog: &Catalog, dataset: &Dataset, at: usize) -> String {
+pub fn columns(site: &PageContext<'_>, catalog: &Catalog, dataset: &Dataset, at: usize) -> String {
     let visible = |at: ColumnAt| {
         catalog
             .column(at)
@@ -246,7 +246,7 @@ pub fn columns(site: &Site<'_>, catalog: &Catalog, dataset: &Dataset, at: usize)
             || column.name.clone(),
             |mask| format!("{} ({})", column.name, mask.name()),
         );
-        Some(Label {
+        Some(NodeLabel {
             name,
             detail: dataset.place.clone(),
             class: "input",
@@ -254,7 +254,7 @@ pub fn columns(site: &Site<'_>, catalog: &Catalog, dataset: &Dataset, at: usize)
         })
     };
     let content = html! {
-        p { "These are the columns from which the values come, and those into which they go. " a href=(Name::Dataset(&dataset.id).file()) { "Back to the dataset" } }
+        p { "These are the columns from which the values come, and those into which they go. " a href=(PageName::Dataset(&dataset.id).file()) { "Back to the dataset" } }
         @for (number, column) in dataset.columns.iter().enumerate() {
             h2 id={ "column-" (number) } { (column.name) }
             @match &column.certainty {
@@ -266,7 +266,7 @@ pub fn columns(site: &Site<'_>, catalog: &Catalog, dataset: &Dataset, at: usize)
         }
     };
     site.page(
-        Name::Datasets,
+        PageName::Datasets,
         &format!("Columns of {}", dataset.place),
         &content,
     )

@@ -1,25 +1,25 @@
 //! The first page: all datasets, with the worst ones first.
 
 use super::parts::{ago, badge, sentence, table, text, with_query};
-use super::{Name, Site, parameter};
+use super::{PageContext, PageName, parameter};
 use crate::catalog::{Catalog, Dataset};
-use crate::health::{Health, Outcome};
+use crate::health::{Health, RunOutcomes};
 use maud::{Markup, html};
 use runi_model::text::{number, plural};
 
 /// How many datasets a server shows on a page.
 const PAGE: usize = 100;
 
-/// A dataset, and what is known about the runs of its scenario.
+/// A dataset, and what is known about its scenario's runs.
 #[derive(Clone, Copy)]
-pub struct Row<'a> {
+pub struct DatasetRow<'a> {
     pub catalog: &'a Catalog,
     pub dataset: &'a Dataset,
-    pub outcome: &'a Outcome,
+    pub outcome: &'a RunOutcomes,
 }
 
-impl Row<'_> {
-    /// Everything by which people look for it, in lower case.
+impl DatasetRow<'_> {
+    /// Everything by which people look for it, in lowercase.
     fn words(&self) -> String {
         let Self {
             catalog, dataset, ..
@@ -51,7 +51,7 @@ pub(super) fn contract(dataset: &Dataset) -> Markup {
 
 /// `query` can have `find`, `herd`, `health` and `page`.
 #[must_use]
-pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
+pub fn datasets(site: &PageContext<'_>, rows: &[DatasetRow<'_>], query: &str) -> String {
     let [find, herd, wanted, page] =
         ["find", "herd", "health", "page"].map(|name| parameter(query, name));
     let words: Vec<String> = find
@@ -59,7 +59,7 @@ pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
         .take(10)
         .map(str::to_lowercase)
         .collect();
-    let is_found = |row: &&Row<'_>| {
+    let is_found = |row: &&DatasetRow<'_>| {
         words.is_empty() || {
             let known = row.words();
             words.iter().all(|word| known.contains(word))
@@ -99,7 +99,7 @@ pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
     let shown = || found.iter().skip((page - 1) * size).take(size);
     let link = |health: &str, page: &str| {
         with_query(
-            &Name::Datasets.file(),
+            &PageName::Datasets.file(),
             &[
                 ("find", &find),
                 ("herd", &herd),
@@ -109,10 +109,10 @@ pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
         )
     };
     let cells = shown().map(|((status, reason), row)| {
-        let Row { catalog, dataset, outcome } = row;
+        let DatasetRow { catalog, dataset, outcome } = row;
         [
             html! {
-                a href=(Name::Dataset(&dataset.id).file()) data-words=[site.viewer.is_none().then(|| row.words())] { (dataset.place) }
+                a href=(PageName::Dataset(&dataset.id).file()) data-words=[site.viewer.is_none().then(|| row.words())] { (dataset.place) }
                 @if site.viewer.is_some() { small { (dataset.herd) " · " (catalog.environment) } }
             },
             html! { (badge(status.names())) @if !reason.is_empty() { small { (sentence(reason)) } } },
@@ -131,7 +131,7 @@ pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
                 }
             } @else { span { b { (number(count)) } " " (label) } }
         } } } }
-        form role="search" action=(Name::Datasets.file()) data-filter[site.viewer.is_none()] hidden[site.viewer.is_none()] {
+        form role="search" action=(PageName::Datasets.file()) data-filter[site.viewer.is_none()] hidden[site.viewer.is_none()] {
             label for="find" { "Find a dataset, a column or an owner" }
             input #find name="find" type="search" value=(find);
             button { "Find" }
@@ -148,5 +148,5 @@ pub fn datasets(site: &Site<'_>, rows: &[Row<'_>], query: &str) -> String {
             @if page < pages { a rel="next" href=(link(&wanted, &(page + 1).to_string())) { "Next" } }
         } }
     };
-    site.page(Name::Datasets, "Datasets", &content)
+    site.page(PageName::Datasets, "Datasets", &content)
 }

@@ -1,8 +1,8 @@
 //! All pages of a workspace without a cluster.
 
-use super::{History, Name, Row, Site};
+use super::{DatasetHistory, DatasetRow, PageContext, PageName};
 use crate::catalog::{Catalog, Dataset};
-use crate::health::{Health, Outcome};
+use crate::health::{Health, RunOutcomes};
 use crate::summary::summarize;
 use runi_api::v1::run::State;
 use runi_api::v1::{Run, RunSummary};
@@ -56,7 +56,7 @@ fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
     }
 }
 
-/// Whether a run had the sink of a dataset, with the place that it has now.
+/// Whether a run had the sink of a dataset, with the location that it has now.
 fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
     let Some(writer) = dataset
         .writer
@@ -80,7 +80,8 @@ fn is_for(record: &RunRecord, dataset: &Dataset) -> bool {
             .all(is_there)
 }
 
-/// Calls `write` with the name and the text of each page. `records` is the log of runs, oldest first.
+/// Calls `write` with the name and the text of each page. `records` is the log of runs, oldest
+/// first.
 ///
 /// # Errors
 /// The first error of `write`.
@@ -90,7 +91,7 @@ pub fn write_all<E>(
     now: SystemTime,
     write: &mut dyn FnMut(&str, &str) -> Result<(), E>,
 ) -> Result<(), E> {
-    let site = Site {
+    let site = PageContext {
         viewer: None,
         now,
         shows: &|_| true,
@@ -112,17 +113,17 @@ pub fn write_all<E>(
             .for_each(|writer| outputs.entry(&writer.scenario).or_default().push(dataset));
     }
     let mut runs: BTreeMap<&str, Vec<RunSummary>> = BTreeMap::new();
-    let mut outcomes: BTreeMap<&str, Outcome> = BTreeMap::new();
+    let mut outcomes: BTreeMap<&str, RunOutcomes> = BTreeMap::new();
     for record in records
         .iter()
         .rev()
         .filter(|record| record.environment == catalog.environment)
     {
         // The log is a file of the workspace, so an id could be a path.
-        let file = Name::Run(&record.run_id).file();
+        let file = PageName::Run(&record.run_id).file();
         let Some(herd) = herds
             .get(&record.slug)
-            .filter(|_| Name::parse(&file).is_some())
+            .filter(|_| PageName::parse(&file).is_some())
         else {
             continue;
         };
@@ -152,7 +153,7 @@ pub fn write_all<E>(
             known.push(summary);
         }
     }
-    let unknown = Outcome::default();
+    let unknown = RunOutcomes::default();
     let outcome = |dataset: &Dataset| {
         dataset
             .writer
@@ -160,10 +161,10 @@ pub fn write_all<E>(
             .and_then(|writer| outcomes.get(writer.scenario.as_str()))
             .unwrap_or(&unknown)
     };
-    let rows: Vec<Row<'_>> = catalog
+    let rows: Vec<DatasetRow<'_>> = catalog
         .datasets
         .iter()
-        .map(|dataset| Row {
+        .map(|dataset| DatasetRow {
             catalog,
             dataset,
             outcome: outcome(dataset),
@@ -175,25 +176,31 @@ pub fn write_all<E>(
             .scenarios()
             .filter_map(|scenario| runs.get(scenario.as_str()))
             .flatten();
-        let history = History {
+        let history = DatasetHistory {
             runs: newest(own, RUNS_OF_SCENARIO),
-            ..History::default()
+            ..DatasetHistory::default()
         };
         let page = super::dataset(&site, *row, at, &history, &|other| {
             Health::of(other, outcome(other), now).0
         });
-        write(&Name::Dataset(&row.dataset.id).file(), &page)?;
+        write(&PageName::Dataset(&row.dataset.id).file(), &page)?;
         write(
-            &Name::Columns(&row.dataset.id).file(),
+            &PageName::Columns(&row.dataset.id).file(),
             &super::columns(&site, catalog, row.dataset, at),
         )?;
     }
     write(
-        &Name::Runs.file(),
+        &PageName::Runs.file(),
         &super::runs(&site, &newest(runs.values().flatten(), RUNS), ""),
     )?;
-    write(&Name::Quarantine.file(), &super::quarantine(&site, &rows))?;
-    write(&Name::Datasets.file(), &super::datasets(&site, &rows, ""))
+    write(
+        &PageName::Quarantine.file(),
+        &super::quarantine(&site, &rows),
+    )?;
+    write(
+        &PageName::Datasets.file(),
+        &super::datasets(&site, &rows, ""),
+    )
 }
 
 /// IDs sort by time.

@@ -1,4 +1,5 @@
-//! Draws the lineage around one dataset or column. Only its surroundings are visited, so the size of the whole graph does not matter.
+//! Draws the lineage around one dataset or column. Only its surroundings are visited, so the size
+//! of the whole graph does not matter.
 
 use maud::{Markup, html};
 use runi_model::text::number;
@@ -17,20 +18,20 @@ const STEP_Y: usize = 56;
 /// How many characters fit into a node.
 const CHARACTERS: usize = 24;
 
-pub(super) struct Label {
+pub(super) struct NodeLabel {
     pub name: String,
     pub detail: String,
     pub class: &'static str,
     pub link: String,
 }
 
-/// The nodes from which a node is made if the flag is set, and else those that are made from it.
+/// Returns a node's upstream neighbors if the flag is set, and its downstream neighbors otherwise.
 type Neighbors<'a, N> = &'a dyn Fn(N, bool) -> Vec<N>;
 /// `None` if the viewer may not see the node.
-type Labels<'a, N> = &'a dyn Fn(N) -> Option<Label>;
+type NodeLabels<'a, N> = &'a dyn Fn(N) -> Option<NodeLabel>;
 
 /// The nodes at one distance from the center.
-struct Layer<N> {
+struct LineageLayer<N> {
     nodes: Vec<N>,
     /// How many others there are.
     more: usize,
@@ -47,9 +48,9 @@ fn fitted(text: &str) -> String {
 }
 
 /// From left to right.
-fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<Layer<N>> {
+fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<LineageLayer<N>> {
     let mut seen = BTreeSet::from([center]);
-    let mut layers = vec![Layer {
+    let mut layers = vec![LineageLayer {
         nodes: vec![center],
         more: 0,
     }];
@@ -66,7 +67,7 @@ fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<Layer<N>
             }
             let more = nodes.len().saturating_sub(DRAWN);
             nodes.truncate(DRAWN);
-            layers.push(Layer { nodes, more });
+            layers.push(LineageLayer { nodes, more });
         }
         if is_upstream {
             layers.reverse();
@@ -79,7 +80,7 @@ fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<Layer<N>
 pub(super) fn around<N: Copy + Ord>(
     center: N,
     neighbors: Neighbors<'_, N>,
-    label: Labels<'_, N>,
+    label: NodeLabels<'_, N>,
 ) -> Markup {
     let [upstream, downstream] = [true, false].map(|is_upstream| neighbors(center, is_upstream));
     if upstream.is_empty() && downstream.is_empty() {
@@ -102,14 +103,18 @@ pub(super) fn around<N: Copy + Ord>(
     }
 }
 
-fn drawing<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>, label: Labels<'_, N>) -> Markup {
+fn drawing<N: Copy + Ord>(
+    center: N,
+    neighbors: Neighbors<'_, N>,
+    label: NodeLabels<'_, N>,
+) -> Markup {
     let layers = layers(center, neighbors);
-    let rows = |layer: &Layer<N>| layer.nodes.len() + usize::from(layer.more > 0);
+    let rows = |layer: &LineageLayer<N>| layer.nodes.len() + usize::from(layer.more > 0);
     let (width, height) = (
         layers.len() * STEP_X + WIDTH + 4 - STEP_X,
         layers.iter().map(rows).max().unwrap_or(1) * STEP_Y,
     );
-    let corner = |column: usize, layer: &Layer<N>, row: usize| {
+    let corner = |column: usize, layer: &LineageLayer<N>, row: usize| {
         (
             column * STEP_X + 2,
             (height - rows(layer) * STEP_Y) / 2 + row * STEP_Y + 4,
@@ -125,7 +130,8 @@ fn drawing<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>, label: Labels<
                 .map(|(row, node)| (*node, corner(column, layer, row))),
         );
     }
-    // Nodes that the viewer may not see have no neighbors, so each line is looked for from both of its ends.
+    // Nodes that the viewer may not see have no neighbors, so each line is looked for from both of
+    // its ends.
     let mut lines = BTreeSet::new();
     for (node, own) in &corners {
         lines.extend(

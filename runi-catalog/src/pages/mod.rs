@@ -1,4 +1,5 @@
-//! The pages as HTML. They need no script. All are in one directory and link to each other by name, so they also work as files.
+//! The pages as HTML. They need no script. All are in one directory and link to each other by name,
+//! so they also work as files.
 
 mod cluster;
 mod cost;
@@ -9,10 +10,10 @@ mod lineage;
 mod parts;
 mod runs;
 
-pub use cluster::{HerdRow, herds, machines};
+pub use cluster::{HerdRow, herds, nodes};
 pub use cost::cost;
-pub use dataset::{History, columns, dataset};
-pub use datasets::{Row, datasets};
+pub use dataset::{DatasetHistory, columns, dataset};
+pub use datasets::{DatasetRow, datasets};
 pub use files::write_all;
 pub use runs::{quarantine, run, runs};
 
@@ -44,7 +45,7 @@ pub const ASSETS: [Asset; 2] = [
 
 /// The name of a page. Datasets and runs are named by their ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Name<'a> {
+pub enum PageName<'a> {
     Datasets,
     Dataset(&'a str),
     Columns(&'a str),
@@ -52,11 +53,11 @@ pub enum Name<'a> {
     Run(&'a str),
     Quarantine,
     Herds,
-    Machines,
+    Nodes,
     Cost,
 }
 
-impl<'a> Name<'a> {
+impl<'a> PageName<'a> {
     /// Reads the name of a file, such as `runs.html`. An empty one stands for the first page.
     #[must_use]
     pub fn parse(file: &'a str) -> Option<Self> {
@@ -76,7 +77,7 @@ impl<'a> Name<'a> {
             ("runs", "") => Self::Runs,
             ("quarantine", "") => Self::Quarantine,
             ("herds", "") => Self::Herds,
-            ("machines", "") => Self::Machines,
+            ("nodes", "") => Self::Nodes,
             ("cost", "") => Self::Cost,
             ("dataset", id) if is_id(id) => Self::Dataset(id),
             ("columns", id) if is_id(id) => Self::Columns(id),
@@ -95,35 +96,36 @@ impl<'a> Name<'a> {
             Self::Run(id) => format!("run-{id}.html"),
             Self::Quarantine => "quarantine.html".to_owned(),
             Self::Herds => "herds.html".to_owned(),
-            Self::Machines => "machines.html".to_owned(),
+            Self::Nodes => "nodes.html".to_owned(),
             Self::Cost => "cost.html".to_owned(),
         }
     }
 }
 
 /// The pages in the menu. Only a cluster has those after the first three.
-const MENU: [(Name<'static>, &str); 6] = [
-    (Name::Datasets, "Datasets"),
-    (Name::Runs, "Runs"),
-    (Name::Quarantine, "Quarantine"),
-    (Name::Herds, "Herds"),
-    (Name::Machines, "Machines"),
-    (Name::Cost, "Cost"),
+const MENU: [(PageName<'static>, &str); 6] = [
+    (PageName::Datasets, "Datasets"),
+    (PageName::Runs, "Runs"),
+    (PageName::Quarantine, "Quarantine"),
+    (PageName::Herds, "Herds"),
+    (PageName::Nodes, "Nodes"),
+    (PageName::Cost, "Cost"),
 ];
 
-/// Who looks at the pages, and when.
+/// The context in which pages are rendered.
 #[derive(Clone, Copy)]
-pub struct Site<'a> {
-    /// The account for which a cluster renders the pages. `None` if they are files, which cannot answer a query.
+pub struct PageContext<'a> {
+    /// The account for which a cluster renders the pages. `None` if they are files, which cannot
+    /// answer a query.
     pub viewer: Option<&'a str>,
     pub now: SystemTime,
     /// Whether the viewer may see the datasets of a herd.
     pub shows: &'a dyn Fn(&str) -> bool,
 }
 
-impl Site<'_> {
+impl PageContext<'_> {
     /// `section` is the item of the menu to which the page belongs.
-    fn page(&self, section: Name<'_>, title: &str, content: &Markup) -> String {
+    fn page(&self, section: PageName<'_>, title: &str, content: &Markup) -> String {
         let menu = MENU
             .iter()
             .take(if self.viewer.is_some() { MENU.len() } else { 3 });
@@ -147,7 +149,7 @@ impl Site<'_> {
     /// A page that only says something, such as that a dataset does not exist.
     #[must_use]
     pub fn message(&self, title: &str, text: &str) -> String {
-        self.page(Name::Run(""), title, &html! { p { (sentence(text)) } })
+        self.page(PageName::Run(""), title, &html! { p { (sentence(text)) } })
     }
 }
 
@@ -173,7 +175,7 @@ fn document(title: &str, body: &Markup) -> String {
     page.into_string()
 }
 
-/// A page without a menu, for somebody who may not see the others.
+/// A page without a menu, for someone who may not see the others.
 #[must_use]
 pub fn notice(title: &str, text: &str) -> String {
     document(
@@ -182,7 +184,8 @@ pub fn notice(title: &str, text: &str) -> String {
     )
 }
 
-/// Asks for a token. `problem` is why the last one was refused, and `is_signed_in` that the browser has one.
+/// Asks for a token. `problem` is why the last one was rejected, and `is_signed_in` that the
+/// browser has one.
 #[must_use]
 pub fn sign_in(problem: Option<&str>, is_signed_in: bool) -> String {
     let body = html! { main.narrow {
@@ -195,7 +198,7 @@ pub fn sign_in(problem: Option<&str>, is_signed_in: bool) -> String {
             button { "Sign in" }
         }
         @if is_signed_in {
-            form method="post" action=(SIGN_IN) { button { "Sign out" } a href=(Name::Datasets.file()) { "Back to the datasets" } }
+            form method="post" action=(SIGN_IN) { button { "Sign out" } a href=(PageName::Datasets.file()) { "Back to the datasets" } }
         }
     } };
     document("Sign in", &body)

@@ -1,6 +1,6 @@
-//! What several pages have.
+//! HTML components shared by several pages.
 
-use super::Site;
+use super::PageContext;
 use chrono::{DateTime, SecondsFormat};
 use maud::{Markup, html};
 use prost_types::Timestamp;
@@ -10,7 +10,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A message in which names are in backticks.
 pub(super) fn sentence(text: &str) -> Markup {
-    // A quoted title can have names of its own. Then it is not clear which backticks belong together.
+    // A quoted title can have names of its own. Then it is not clear which backticks belong
+    // together.
     if text
         .split('`')
         .skip(1)
@@ -22,7 +23,7 @@ pub(super) fn sentence(text: &str) -> Markup {
     html! { @for (at, part) in text.split('`').enumerate() { @if at % 2 == 0 { (part) } @else { code { (part) } } } }
 }
 
-/// Such as `2026-01-05 06:00 UTC`.
+/// For example, `2026-01-05 06:00 UTC`.
 pub(super) fn time(at: SystemTime) -> Markup {
     let seconds = at
         .duration_since(UNIX_EPOCH)
@@ -40,8 +41,8 @@ pub(super) fn timestamp(at: Option<Timestamp>) -> Markup {
         .unwrap_or_default()
 }
 
-/// Such as `5m ago`. Files are read later than they are written, so they have the time itself.
-pub(super) fn ago(site: &Site<'_>, at: SystemTime) -> Markup {
+/// For example, `5m ago`. Files are read later than they are written, so they have the time itself.
+pub(super) fn ago(site: &PageContext<'_>, at: SystemTime) -> Markup {
     if site.viewer.is_none() {
         return time(at);
     }
@@ -64,7 +65,8 @@ pub(super) fn state(state: State) -> Markup {
     })
 }
 
-/// A table. A column whose name begins with `#` has numbers. On a phone, each row becomes a list in which the cells have labels.
+/// A table. A column whose name begins with `#` has numbers. On a phone, each row becomes a list in
+/// which the cells have labels.
 pub(super) fn table<const N: usize>(
     caption: &str,
     header: [&str; N],
@@ -91,12 +93,12 @@ pub(super) fn count(count: u64) -> Markup {
     text(number(count))
 }
 
-/// Pairs of a term and its value. Those without a value are left out.
+/// Pairs of a term and its value. Those without a value are omitted.
 pub(super) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, Markup)>) -> Markup {
     html! { dl { @for (term, value) in facts { @if !value.0.is_empty() { div { dt { (term) } dd { (value) } } } } } }
 }
 
-/// A link to a page with a query. Empty values are left out.
+/// A link to a page with a query. Empty values are omitted.
 pub(super) fn with_query(file: &str, parameters: &[(&str, &str)]) -> String {
     let mut query = url::form_urlencoded::Serializer::new(String::new());
     match query

@@ -1,7 +1,7 @@
 //! The pages of runs: where each row went, and why rows were quarantined.
 
 use super::parts::{count, facts, sentence, state, table, text, timestamp, with_query};
-use super::{Name, Row, Site};
+use super::{DatasetRow, PageContext, PageName};
 use crate::catalog::Catalog;
 use crate::summary::{self, sum, without_credentials};
 use maud::{Markup, html};
@@ -41,7 +41,7 @@ pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
             false => Default::default(),
         };
         [
-            html! { a href=(Name::Run(&run.id).file()) { (run.scenario) " " (run.interval) @if run.job().is_some() { " " (run.job().label()) } } small { (timestamp(run.time)) " · " (run.environment) } },
+            html! { a href=(PageName::Run(&run.id).file()) { (run.scenario) " " (run.interval) @if run.job().is_some() { " " (run.job().label()) } } small { (timestamp(run.time)) " · " (run.environment) } },
             html! { (state(run.state())) @if run.state() != State::Succeeded { small { (sentence(&run.reason)) } } },
             read,
             quarantined,
@@ -82,20 +82,21 @@ pub(super) fn broken_rules(rules: &[BrokenRule]) -> Markup {
 
 /// `older` is the value of `before` for the next page, or empty.
 #[must_use]
-pub fn runs(site: &Site<'_>, runs: &[RunSummary], older: &str) -> String {
+pub fn runs(site: &PageContext<'_>, runs: &[RunSummary], older: &str) -> String {
     let content = html! {
         @if runs.is_empty() { p { (sentence(if site.viewer.is_some() { NO_RUNS_IN_CLUSTER } else { NO_RUNS_IN_LOG })) } } @else { (run_table(runs, None)) }
         @if !older.is_empty() {
-            nav.pages aria-label="Pages" { a rel="next" href=(with_query(&Name::Runs.file(), &[("before", older)])) { "Older runs" } }
+            nav.pages aria-label="Pages" { a rel="next" href=(with_query(&PageName::Runs.file(), &[("before", older)])) { "Older runs" } }
         }
     };
-    site.page(Name::Runs, "Runs", &content)
+    site.page(PageName::Runs, "Runs", &content)
 }
 
-/// `catalog` is that of its workspace and environment, if it still has one. `examples` are some of the rows that it has quarantined.
+/// `catalog` is that of its workspace and environment, if it still has one. `examples` are some of
+/// the rows that it has quarantined.
 #[must_use]
 pub fn run(
-    site: &Site<'_>,
+    site: &PageContext<'_>,
     run: &Run,
     catalog: Option<&Catalog>,
     examples: &[QuarantinedRow],
@@ -115,7 +116,7 @@ pub fn run(
             ("Started", timestamp(run.started)),
             ("Took", of_record(&|record| duration(record.duration_ms))),
             ("Started by", text(&run.started_by)),
-            ("Machine", text(&run.agent)),
+            ("Node", text(&run.agent)),
             ("Herd", text(&run.herd)),
             ("Workspace", html! { (run.workspace) ", " (run.environment) }),
             ("ID", html! { code { (run.id) } }),
@@ -136,7 +137,7 @@ pub fn run(
         }
     };
     site.page(
-        Name::Runs,
+        PageName::Runs,
         format!("Run of {} {}", run.scenario, run.job().label()).trim_end(),
         &content,
     )
@@ -161,7 +162,12 @@ fn stream(following: &Following) -> Markup {
     }
 }
 
-fn recorded(site: &Site<'_>, run: &Run, record: &RunRecord, catalog: Option<&Catalog>) -> Markup {
+fn recorded(
+    site: &PageContext<'_>,
+    run: &Run,
+    record: &RunRecord,
+    catalog: Option<&Catalog>,
+) -> Markup {
     let own = catalog
         .iter()
         .flat_map(|catalog| &catalog.datasets)
@@ -176,7 +182,7 @@ fn recorded(site: &Site<'_>, run: &Run, record: &RunRecord, catalog: Option<&Cat
         ))
     });
     let links: BTreeMap<&str, String> = written
-        .map(|(writer, dataset)| (writer.sink.as_str(), Name::Dataset(&dataset.id).file()))
+        .map(|(writer, dataset)| (writer.sink.as_str(), PageName::Dataset(&dataset.id).file()))
         .collect();
     let (rules, results) = (summary::broken_rules(record), summary::checks(record));
     html! {
@@ -219,7 +225,8 @@ fn stage(stage: &StageRecord) -> [Markup; 6] {
     ]
 }
 
-/// The sums for each source or sink. Paths are left out, because those of partitions have values of columns.
+/// The sums for each source or sink. Paths are omitted, because those of partitions have values of
+/// columns.
 fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Markup {
     let mut by_name: BTreeMap<&str, Vec<&FileRecord>> = BTreeMap::new();
     files
@@ -242,8 +249,8 @@ fn files(kind: &str, files: &[FileRecord], links: &BTreeMap<&str, String>) -> Ma
 
 /// The scenarios whose last run has quarantined rows.
 #[must_use]
-pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
-    let mut by_run: BTreeMap<&str, (&RunSummary, Vec<&Row<'_>>)> = BTreeMap::new();
+pub fn quarantine(site: &PageContext<'_>, rows: &[DatasetRow<'_>]) -> String {
+    let mut by_run: BTreeMap<&str, (&RunSummary, Vec<&DatasetRow<'_>>)> = BTreeMap::new();
     for row in rows {
         if let Some(last) = row
             .outcome
@@ -271,9 +278,9 @@ pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
         @for (run, places) in found.iter().take(QUARANTINES) {
             h2 { (run.scenario) " " small { (run.herd) " · " (run.environment) } }
             p {
-                a href=(Name::Run(&run.id).file()) { "The run of " (timestamp(run.time)) }
+                a href=(PageName::Run(&run.id).file()) { "The run of " (timestamp(run.time)) }
                 " has read " (plural(run.rows_read, "row")) ", and quarantined " (number(run.rows_quarantined)) ". "
-                @for row in places { "They are in " a href=(Name::Dataset(&row.dataset.id).file()) { (row.dataset.place) } ". " }
+                @for row in places { "They are in " a href=(PageName::Dataset(&row.dataset.id).file()) { (row.dataset.place) } ". " }
                 @if places.is_empty() { (sentence(&format!("They are in `.runi/quarantine/{}`, because the scenario has no sink with `on=invalid`.", run.scenario))) }
             }
             (broken_rules(&run.broken_rules))
@@ -284,5 +291,5 @@ pub fn quarantine(site: &Site<'_>, rows: &[Row<'_>]) -> String {
             }
         }
     };
-    site.page(Name::Quarantine, "Quarantine", &content)
+    site.page(PageName::Quarantine, "Quarantine", &content)
 }

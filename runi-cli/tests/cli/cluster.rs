@@ -3,6 +3,8 @@
 mod alerts;
 mod approvals;
 mod audit;
+#[cfg(target_os = "linux")]
+mod autoscaler;
 mod caller;
 mod catalog;
 #[cfg(target_os = "linux")]
@@ -16,15 +18,12 @@ mod ends;
 mod gate;
 mod gitops;
 #[cfg(target_os = "linux")]
-mod growth;
-#[cfg(target_os = "linux")]
 mod jobs;
 #[cfg(target_os = "linux")]
 mod leaders;
 mod leaving;
 #[cfg(target_os = "linux")]
 mod linearizable;
-mod members;
 #[cfg(target_os = "linux")]
 mod outages;
 mod overrides;
@@ -40,6 +39,7 @@ mod sandbox;
 mod schedules;
 #[cfg(target_os = "linux")]
 mod secrets;
+mod servers;
 #[cfg(target_os = "linux")]
 mod steps;
 #[cfg(target_os = "linux")]
@@ -61,23 +61,23 @@ use tempfile::TempDir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_runi");
 const SCENARIO: &str = "notional-by-symbol";
-/// Starts a member.
-const MEMBER: &[&str] = &["up", "--listen", "127.0.0.1:0"];
+/// Starts a server.
+const SERVER: &[&str] = &["up", "--listen", "127.0.0.1:0"];
 /// How long a test waits for something that is certain to come.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running cluster with a user of its own.
 pub struct Cluster {
     home: TempDir,
-    machines: BTreeMap<&'static str, Child>,
-    /// The directories of machines that are not in `home`.
+    nodes: BTreeMap<&'static str, Child>,
+    /// The directories of nodes that are not in `home`.
     states: BTreeMap<&'static str, PathBuf>,
-    /// For the next commands and machines.
+    /// For the next commands and nodes.
     program: PathBuf,
 }
 
 impl Cluster {
-    /// A cluster with the machine `one`.
+    /// A cluster with the node `one`.
     fn start(data: &Path) -> Self {
         Self::at("127.0.0.1:0", data)
     }
@@ -85,7 +85,7 @@ impl Cluster {
     pub fn new() -> Self {
         Self {
             home: tempfile::tempdir().unwrap(),
-            machines: BTreeMap::new(),
+            nodes: BTreeMap::new(),
             states: BTreeMap::new(),
             program: PROGRAM.into(),
         }
@@ -125,17 +125,17 @@ impl Cluster {
         std::fs::write(self.credentials(), login.to_string()).unwrap();
     }
 
-    /// Starts a machine, and returns when it is ready.
+    /// Starts a node, and returns when it is ready.
     pub fn add(&mut self, name: &'static str, data: &Path, arguments: &[&str]) {
-        self.start_machine(self.command(data, arguments), name, arguments);
+        self.start_node(self.command(data, arguments), name, arguments);
     }
 
-    /// Starts the members `one`, `two` and `three`.
+    /// Starts the servers `one`, `two` and `three`.
     fn add_three(&mut self, data: &Path) {
-        self.add("one", data, MEMBER);
+        self.add("one", data, SERVER);
         for name in ["two", "three"] {
             let token = self.text(data, &["cluster", "join-token"]);
-            self.add(name, data, &[MEMBER, &["--join", token.trim()]].concat());
+            self.add(name, data, &[SERVER, &["--join", token.trim()]].concat());
         }
         self.wait_for(data, &["cluster", "status"], |status| {
             !status.contains("does not answer")
@@ -153,7 +153,7 @@ impl Cluster {
             .unwrap_or_else(|| self.home.path().join(name))
     }
 
-    fn start_machine(&mut self, mut command: Command, name: &'static str, arguments: &[&str]) {
+    fn start_node(&mut self, mut command: Command, name: &'static str, arguments: &[&str]) {
         command
             .args(["--name", name, "--state"])
             .arg(self.state(name))
@@ -172,10 +172,10 @@ impl Cluster {
         // It must be able to go on printing.
         let lines = std::iter::once(printed).chain(lines.map_while(Result::ok));
         std::thread::spawn(move || lines.for_each(|line| drop(writeln!(log, "{line}"))));
-        self.machines.insert(name, process);
+        self.nodes.insert(name, process);
     }
 
-    /// Starts a machine that is refused.
+    /// Starts a node that is refused.
     fn attempt(&self, data: &Path, name: &str, arguments: &[&str]) -> Output {
         let state = tempfile::tempdir().unwrap();
         self.command(data, arguments)
@@ -185,9 +185,9 @@ impl Cluster {
             .unwrap()
     }
 
-    /// Kills a machine without a warning.
+    /// Kills a node without a warning.
     pub fn kill(&mut self, name: &str) {
-        let mut process = self.machines.remove(name).unwrap();
+        let mut process = self.nodes.remove(name).unwrap();
         process.kill().unwrap();
         process.wait().unwrap();
     }
@@ -200,12 +200,12 @@ impl Cluster {
             if expected(&text) {
                 return;
             }
-            assert!(start.elapsed() < PATIENCE, "{arguments:?}: {text}");
+            assert!(start.elapsed() < TIMEOUT, "{arguments:?}: {text}");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
-    /// Waits until another member than this one leads.
+    /// Waits until another server than this one leads.
     fn wait_for_leader(&self, directory: &Path, not: &str) {
         let start = Instant::now();
         let leads = |line: &str| line.contains(" leader") && !line.starts_with(not);
@@ -213,14 +213,14 @@ impl Cluster {
             .lines()
             .any(leads)
         {
-            assert!(start.elapsed() < PATIENCE, "nobody leads");
+            assert!(start.elapsed() < TIMEOUT, "nobody leads");
         }
     }
 
-    /// The addresses of the members by name.
+    /// The addresses of the servers by name.
     fn addresses(&self, directory: &Path) -> BTreeMap<String, String> {
         let status = self.text(directory, &["cluster", "status"]);
-        let member = |line: &str| {
+        let server = |line: &str| {
             Some((
                 line.split_whitespace().next()?.to_owned(),
                 line.split_whitespace().last()?.to_owned(),
@@ -229,7 +229,7 @@ impl Cluster {
         status
             .lines()
             .filter(|line| line.contains("127.0.0.1:"))
-            .filter_map(member)
+            .filter_map(server)
             .collect()
     }
 
@@ -316,7 +316,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for process in self.machines.values_mut() {
+        for process in self.nodes.values_mut() {
             let _ = process.kill();
             let _ = process.wait();
         }

@@ -91,7 +91,7 @@ fn every_command_for_clusters_exists() {
     let guide = [
         "docs/cluster.md",
         "docs/schedules.md",
-        "docs/growing.md",
+        "docs/autoscaling.md",
         "docs/gitops.md",
         "docs/evidence.md",
     ]

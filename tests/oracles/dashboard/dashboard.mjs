@@ -162,7 +162,7 @@ async function liveDashboard() {
   await deploy();
   const local = `${await start(["dashboard"], "stdout", /^http/)}index.html`;
   await investigate(await open("desktop"), local);
-  for (const screen in SCREENS) assert.ok((await crawl(await open(screen), local, screen)).includes("machines"));
+  for (const screen in SCREENS) assert.ok((await crawl(await open(screen), local, screen)).includes("nodes"));
 }
 
 async function signIn() {

@@ -1,4 +1,4 @@
-//! `runi cluster agent`: runs scenarios of a cluster on this machine.
+//! `runi cluster agent`: runs scenarios of a cluster on this node.
 
 use crate::cli::Global;
 use crate::cli::values::key_value;
@@ -7,11 +7,11 @@ use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use runi_agent::{Agent, Connections, DataDirectory};
-use runi_api::Invitation;
+use runi_agent::{Agent, DataDirectory, ServerConnector};
+use runi_api::JoinToken;
 use runi_api::v1::{Certificate, Resources};
 use runi_cluster::{
-    Identity, is_leaving, join_as_agent, occupy, remember_members, store_certificate,
+    NodeIdentity, is_leaving, join_as_agent, occupy, remember_servers, store_certificate,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,19 +22,19 @@ use tonic::transport::Channel;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`runi cluster join-token --agent` on another machine prints the token, which is only needed for the first start.\n\nExamples:\n  runi cluster agent --join runi-join-eyJhZGR… --data finance=/srv/finance\n  runi cluster agent --data /srv/data --label zone=eu --taint gpu"
+    after_help = "`runi cluster join-token --agent` on another node prints the token, which is only needed for the first start.\n\nExamples:\n  runi cluster agent --join runi-join-eyJhZGR… --data finance=/srv/finance\n  runi cluster agent --data /srv/data --label zone=eu --taint gpu"
 )]
 pub(crate) struct AgentArgs {
     #[command(flatten)]
-    pub machine: MachineArgs,
+    pub node: NodeArgs,
 }
 
 /// What `runi up` and `runi cluster agent` have in common.
 #[derive(Debug, Args)]
-pub(crate) struct MachineArgs {
+pub(crate) struct NodeArgs {
     /// Join a cluster with a join token, or a file that contains one
-    #[arg(long, value_name = "TOKEN|FILE", value_parser = invitation)]
-    pub join: Option<Invitation>,
+    #[arg(long, value_name = "TOKEN|FILE", value_parser = join_token)]
+    pub join: Option<JoinToken>,
     #[command(flatten)]
     pub own: StateArgs,
     /// Data directory available to scenarios, optionally restricted to one herd
@@ -48,7 +48,7 @@ pub(crate) struct MachineArgs {
     pub taints: Vec<String>,
 }
 
-/// Which machine of the cluster this is.
+/// Which node of the cluster this is.
 #[derive(Debug, Args)]
 pub(crate) struct StateArgs {
     /// Node name (default: the host name)
@@ -60,7 +60,7 @@ pub(crate) struct StateArgs {
 }
 
 /// A file keeps the token out of the list of processes.
-pub(crate) fn invitation(text: &str) -> Result<Invitation, String> {
+pub(crate) fn join_token(text: &str) -> Result<JoinToken, String> {
     let path = Path::new(text);
     let file = if path.exists() {
         Some(std::fs::read_to_string(path).map_err(|error| error.to_string())?)
@@ -69,8 +69,8 @@ pub(crate) fn invitation(text: &str) -> Result<Invitation, String> {
     };
     file.as_deref()
         .unwrap_or(text)
-        .parse()
-        .map_err(str::to_owned)
+        .parse::<JoinToken>()
+        .map_err(|error| error.to_string())
 }
 
 /// A directory for one herd must not lie in one that others can use.
@@ -127,12 +127,12 @@ impl StateArgs {
     }
 }
 
-impl MachineArgs {
-    /// Starts the agent of this machine, and says what it offers.
+impl NodeArgs {
+    /// Starts the agent of this node, and says what it offers.
     pub(crate) fn start(
         &self,
-        identity: Arc<Identity>,
-        members: &[String],
+        identity: Arc<NodeIdentity>,
+        servers: &[String],
         directory: &Path,
         data: Vec<DataDirectory>,
         shell: &Shell,
@@ -158,7 +158,7 @@ impl MachineArgs {
         if data.is_empty() {
             shell.warn("this node has no data directory; add one with `--data DIR`");
         }
-        let options = runi_agent::Options {
+        let options = runi_agent::AgentOptions {
             name: identity.name().to_owned(),
             program: std::env::current_exe().map_err(CommandError::io("find", "runi"))?,
             directory: directory.join("agent"),
@@ -172,7 +172,7 @@ impl MachineArgs {
             identity: Mutex::new(identity),
             directory: directory.to_owned(),
         };
-        let agent = Agent::new(options, Box::new(known), members)
+        let agent = Agent::new(options, Box::new(known), servers)
             .map_err(CommandError::io("write", directory))?;
         for problem in agent.unenforced() {
             shell.warn(problem);
@@ -181,32 +181,32 @@ impl MachineArgs {
     }
 }
 
-/// The members of the cluster, as the files of this machine know them.
+/// The servers of the cluster, as the files of this node know them.
 struct Known {
-    identity: Mutex<Arc<Identity>>,
+    identity: Mutex<Arc<NodeIdentity>>,
     directory: PathBuf,
 }
 
 impl Known {
-    fn identity(&self) -> MutexGuard<'_, Arc<Identity>> {
+    fn identity(&self) -> MutexGuard<'_, Arc<NodeIdentity>> {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[tonic::async_trait]
-impl Connections for Known {
-    fn connect(&self, address: &str) -> Result<Channel, String> {
+impl ServerConnector for Known {
+    fn connect(&self, address: &str) -> Result<Channel, runi_api::ConnectError> {
         self.identity().channel(address)
     }
 
     fn remember(&self, addresses: &[String]) {
-        if let Err(error) = remember_members(&self.directory, addresses) {
+        if let Err(error) = remember_servers(&self.directory, addresses) {
             tracing::warn!(%error, "the addresses of the cluster cannot be stored");
         }
     }
 
     fn renew(&self, certificate: &Certificate) -> bool {
-        if self.identity().is_member() {
+        if self.identity().is_server() {
             return false;
         }
         if let Err(error) = store_certificate(&self.directory, certificate) {
@@ -238,7 +238,7 @@ fn capacity() -> Resources {
     }
 }
 
-/// Members and agents have secrets and keys in their memory.
+/// Servers and agents have secrets and keys in their memory.
 pub(crate) fn protect_memory() -> Result<(), CommandError> {
     runi_agent::protect_memory().map_err(|error| {
         CommandError::environment(format!("cannot keep secrets out of core dumps: {error}"))
@@ -255,7 +255,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
     })
 }
 
-/// Serves the cluster until a signal ends this process, or the machine has left.
+/// Serves the cluster until a signal ends this process, or the node has left.
 pub(crate) async fn serve(
     agent: Arc<Agent>,
     directory: &Path,
@@ -288,18 +288,18 @@ pub(crate) async fn serve(
 
 pub(super) fn exec(args: &AgentArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     protect_memory()?;
-    let machine = &args.machine;
-    let directory = machine.own.directory(global)?;
+    let node = &args.node;
+    let directory = node.own.directory(global)?;
     let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
     runtime()?.block_on(async {
-        let (identity, members) =
-            join_as_agent(&directory, &machine.own.name(), machine.join.as_ref()).await?;
+        let (identity, servers) =
+            join_as_agent(&directory, &node.own.name(), node.join.as_ref()).await?;
         let identity = Arc::new(identity);
-        let agent = machine.start(
+        let agent = node.start(
             Arc::clone(&identity),
-            &members,
+            &servers,
             &directory,
-            machine.data.clone(),
+            node.data.clone(),
             shell,
         )?;
         shell.status(
@@ -308,7 +308,7 @@ pub(super) fn exec(args: &AgentArgs, global: &Global, shell: &Shell) -> Result<E
             &format!(
                 "`{}` for the cluster at {}",
                 identity.name(),
-                members.join(", ")
+                servers.join(", ")
             ),
         );
         serve(agent, &directory, shell).await?;

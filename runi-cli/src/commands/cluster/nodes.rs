@@ -2,15 +2,15 @@
 
 use crate::cli::{DataFormat, FormatArgs, Global};
 use crate::cluster::Cluster;
-use crate::commands::cluster::agent::{StateArgs, invitation, runtime};
+use crate::commands::cluster::agent::{StateArgs, join_token, runtime};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{bytes, plural, table};
 use crate::shell::{Shell, Tone};
 use clap::Args;
-use runi_api::Invitation;
+use runi_api::JoinToken;
 use runi_api::v1::{
-    Agent, BackupRequest, CreateJoinTokenRequest, DrainMachineRequest, GetStatusRequest, Member,
-    RemoveMachineRequest, RevokeJoinTokensRequest,
+    Agent, BackupRequest, CreateJoinTokenRequest, DrainNodeRequest, GetStatusRequest,
+    RemoveNodeRequest, RevokeJoinTokensRequest, Server,
 };
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -18,17 +18,17 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "`runi up --join` and `runi cluster agent --join` join and start in one step.\n\nExamples:\n  runi cluster join member.token --state /var/lib/runi\n  runi cluster join --agent runi-join-eyJhZGR…"
+    after_help = "`runi up --join` and `runi cluster agent --join` join and start in one step.\n\nExamples:\n  runi cluster join server.token --state /var/lib/runi\n  runi cluster join --agent runi-join-eyJhZGR…"
 )]
 pub(crate) struct JoinArgs {
     /// Join token from `runi cluster join-token`, or a file that contains it
-    #[arg(value_name = "TOKEN|FILE", value_parser = invitation)]
-    pub token: Invitation,
+    #[arg(value_name = "TOKEN|FILE", value_parser = join_token)]
+    pub token: JoinToken,
     /// Join as an agent instead of a server
     #[arg(long)]
     pub agent: bool,
     #[command(flatten)]
-    pub machine: StateArgs,
+    pub node: StateArgs,
 }
 
 #[derive(Debug, Args)]
@@ -58,7 +58,7 @@ pub(crate) struct RestoreArgs {
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     #[command(flatten)]
-    pub machine: StateArgs,
+    pub node: StateArgs,
 }
 
 #[derive(Debug, Args)]
@@ -111,23 +111,23 @@ pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandEr
             .print_json(&runi_api::json::value(&status))
             .map(|()| Exit::Ok);
     }
-    let member = |member: Member| {
-        let role = match (member.leader, member.connected) {
+    let server = |server: Server| {
+        let role = match (server.leader, server.connected) {
             (true, _) => "leader",
-            (false, true) => "member",
-            (false, false) => "member, does not answer",
+            (false, true) => "server",
+            (false, false) => "server, does not answer",
         };
-        let disk = if member.disk_full {
+        let disk = if server.disk_full {
             ", disk is full"
         } else {
             ""
         };
-        vec![member.name, format!("{role}{disk}"), member.address]
+        vec![server.name, format!("{role}{disk}"), server.address]
     };
     shell.print(&table(
         &["name", "role", "address"],
         &[],
-        &status.members.into_iter().map(member).collect::<Vec<_>>(),
+        &status.servers.into_iter().map(server).collect::<Vec<_>>(),
     ));
     shell.print("");
     shell.print(&table(
@@ -143,7 +143,7 @@ pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandEr
         &[false, false, true, true],
         &status.agents.into_iter().map(agent).collect::<Vec<_>>(),
     ));
-    crate::commands::up::autoscale::print(&status.growth.unwrap_or_default(), shell);
+    crate::commands::up::autoscale::print(&status.autoscaler.unwrap_or_default(), shell);
     Ok(Exit::Ok)
 }
 
@@ -172,7 +172,7 @@ pub(super) fn join_token(args: &JoinTokenArgs, shell: &Shell) -> Result<Exit, Co
 }
 
 pub(super) fn join(args: &JoinArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let (directory, name) = (args.machine.directory(global)?, args.machine.name());
+    let (directory, name) = (args.node.directory(global)?, args.node.name());
     runtime()?.block_on(runi_cluster::join(
         &directory,
         &name,
@@ -219,11 +219,11 @@ pub(super) fn leave(
 
 pub(super) fn drain(args: &DrainArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
-    let request = DrainMachineRequest {
+    let request = DrainNodeRequest {
         name: args.name.clone(),
         undo: args.undo,
     };
-    cluster.call(async |client| client.drain_machine(request.clone()).await)?;
+    cluster.call(async |client| client.drain_node(request.clone()).await)?;
     let is_busy =
         |agent: &Agent| agent.name == args.name && agent.used.is_some_and(|used| used.memory > 0);
     while args.wait
@@ -249,10 +249,10 @@ pub(super) fn drain(args: &DrainArgs, shell: &Shell) -> Result<Exit, CommandErro
 }
 
 pub(super) fn remove(args: &RemoveArgs, shell: &Shell) -> Result<Exit, CommandError> {
-    let request = RemoveMachineRequest {
+    let request = RemoveNodeRequest {
         name: args.name.clone(),
     };
-    Cluster::connect()?.call(async |client| client.remove_machine(request.clone()).await)?;
+    Cluster::connect()?.call(async |client| client.remove_node(request.clone()).await)?;
     shell.status(Tone::Good, "Removed", &format!("`{}`", args.name));
     Ok(Exit::Ok)
 }
@@ -277,11 +277,11 @@ pub(super) fn restore(
     global: &Global,
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
-    let directory = args.machine.directory(global)?;
+    let directory = args.node.directory(global)?;
     runi_cluster::restore(
         &global.directory().join(&args.file),
         &directory,
-        &args.machine.name(),
+        &args.node.name(),
     )?;
     shell.status(
         Tone::Good,

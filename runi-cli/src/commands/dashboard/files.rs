@@ -6,7 +6,7 @@ use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use runi_catalog::Catalog;
-use runi_catalog::pages::{self, ASSETS, Name};
+use runi_catalog::pages::{self, ASSETS, PageName};
 use runi_engine::record::RunLog;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -47,7 +47,7 @@ pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, 
             plural(catalog.datasets.len() as u64, "dataset")
         ),
     );
-    shell.print(&out.join(Name::Datasets.file()).display().to_string());
+    shell.print(&out.join(PageName::Datasets.file()).display().to_string());
     Ok(Exit::Ok)
 }
 
@@ -63,7 +63,7 @@ fn earlier_files(out: &Path) -> Result<BTreeSet<String>, CommandError> {
         CommandError::io("use", out)(error).hint("choose another directory with `--out`")
     })?;
     let is_asset = |name: &String| ASSETS.iter().any(|asset| asset.name == name);
-    names.retain(|name| is_asset(name) || Name::parse(name).is_some());
+    names.retain(|name| is_asset(name) || PageName::parse(name).is_some());
     match names.first() {
         Some(name) if !names.iter().any(is_asset) => Err(CommandError::usage(format!(
             "`{}` has `{name}` of another site",

@@ -131,7 +131,7 @@ impl Proxy {
     async fn answer(&self, request: Request<Incoming>) -> Response<String> {
         let refuse = |reason: &str| html(StatusCode::FORBIDDEN, notice("Refused", reason));
         if let Err(reason) = check_site(&request, "http", |host| LOCAL_HOSTS.contains(&host)) {
-            return refuse(&reason);
+            return refuse(&reason.to_string());
         }
         let (secret, name) = request
             .uri()

@@ -1,11 +1,11 @@
-//! The options of `runi up` with which a cluster adds and removes machines, and what `runi cluster status` says about them.
+//! The options of `runi up` with which a cluster adds and removes nodes, and what `runi cluster status` says about them.
 
 use crate::error::CommandError;
 use crate::render::text::table;
 use crate::shell::Shell;
 use clap::Args;
-use runi_api::v1::{self as api, AddedMachine};
-use runi_cluster::Growth;
+use runi_api::v1::{self as api, AutoscaledNode};
+use runi_cluster::AutoscalerConfig;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl AutoscaleArgs {
-    pub(crate) fn growth(&self) -> Result<Option<Growth>, CommandError> {
+    pub(crate) fn autoscaler(&self) -> Result<Option<AutoscalerConfig>, CommandError> {
         let (Some(add), Some(remove), Some(max)) = (
             self.scale_up_command.clone(),
             self.scale_down_command.clone(),
@@ -59,7 +59,7 @@ impl AutoscaleArgs {
                 self.autoscale_min
             )));
         }
-        Ok(Some(Growth {
+        Ok(Some(AutoscalerConfig {
             add,
             remove,
             min: self.autoscale_min.into(),
@@ -71,22 +71,19 @@ impl AutoscaleArgs {
     }
 }
 
-pub(crate) fn print(growth: &api::Growth, shell: &Shell) {
-    if !growth.machines.is_empty() {
-        let row = |machine: &AddedMachine| {
-            vec![
-                machine.name.clone(),
-                machine.phase().as_str_name().to_lowercase(),
-            ]
+pub(crate) fn print(autoscaler: &api::AutoscalerStatus, shell: &Shell) {
+    if !autoscaler.nodes.is_empty() {
+        let row = |node: &AutoscaledNode| {
+            vec![node.name.clone(), node.phase().as_str_name().to_lowercase()]
         };
         shell.print("");
         shell.print(&table(
             &["added", "state"],
             &[],
-            &growth.machines.iter().map(row).collect::<Vec<_>>(),
+            &autoscaler.nodes.iter().map(row).collect::<Vec<_>>(),
         ));
     }
-    if !growth.problem.is_empty() {
-        shell.warn(&format!("the cluster {}", growth.problem));
+    if !autoscaler.problem.is_empty() {
+        shell.warn(&format!("the cluster {}", autoscaler.problem));
     }
 }

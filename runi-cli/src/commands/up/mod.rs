@@ -1,9 +1,9 @@
-//! `runi up`: runs a cluster on this machine, or a member of one.
+//! `runi up`: runs a cluster on this node, or a server of one.
 
 pub(super) mod autoscale;
 
 use crate::cli::Global;
-use crate::commands::cluster::agent::{MachineArgs, protect_memory, runtime, serve};
+use crate::commands::cluster::agent::{NodeArgs, protect_memory, runtime, serve};
 use crate::error::{CommandError, Exit};
 use crate::login::Login;
 use crate::shell::{Shell, Tone};
@@ -11,7 +11,7 @@ use crate::{telemetry, workspace};
 use autoscale::AutoscaleArgs;
 use clap::Args;
 use runi_agent::{Agent, DataDirectory, allow_many_files};
-use runi_cluster::{BarnError, Build, Server, occupy};
+use runi_cluster::{ClusterServer, CommitBuilder, NodeError, occupy};
 use runi_lang::workspace::WorkingCopy;
 use runi_sbom::SigningKey;
 use runi_telemetry::Telemetry;
@@ -40,13 +40,13 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "CALLS", default_value = "1000")]
     pub rate_limit: NonZeroU32,
     #[command(flatten)]
-    pub machine: MachineArgs,
+    pub node: NodeArgs,
     #[command(flatten)]
     pub autoscale: AutoscaleArgs,
 }
 
-impl From<BarnError> for CommandError {
-    fn from(error: BarnError) -> Self {
+impl From<NodeError> for CommandError {
+    fn from(error: NodeError) -> Self {
         Self::environment(error.to_string()).explained_if(error.code())
     }
 }
@@ -58,10 +58,10 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
                 .hint("set the address to advertise to other nodes with `--address HOST`"),
         );
     }
-    let growth = args.autoscale.growth()?;
-    let machine = &args.machine;
-    let directory = machine.own.directory(global)?;
-    let mut data = machine.data.clone();
+    let autoscaler = args.autoscale.autoscaler()?;
+    let node = &args.node;
+    let directory = node.own.directory(global)?;
+    let mut data = node.data.clone();
     if let Some(root) = WorkingCopy::find(global.directory()).filter(|_| data.is_empty()) {
         let path = std::path::absolute(&root).map_err(CommandError::io("use", &root))?;
         data.push(DataDirectory { herd: None, path });
@@ -71,31 +71,31 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
     let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
     let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
     runtime()?.block_on(async {
-        let options = runi_cluster::Options {
+        let options = runi_cluster::ServerOptions {
             directory: directory.clone(),
-            name: machine.own.name(),
+            name: node.own.name(),
             listen: args.listen,
             address: args.address.clone(),
-            join: machine.join.clone(),
+            join: node.join.clone(),
             issuer: args.issuer.as_ref().map(|issuer| issuer.trim_end_matches('/').to_owned()),
             dashboard_hosts: args.dashboard_hosts.clone(),
             max_calls: args.rate_limit,
-            growth,
+            autoscaler,
             engine: workspace::engine,
             telemetry: Arc::clone(&exports),
         };
-        let server = Server::start(&options).await?;
-        if server.is_founder() {
+        let server = ClusterServer::start(&options).await?;
+        if server.is_bootstrap_node() {
             login(&server, shell).await;
         }
         if server.is_new() {
-            shell.status(Tone::Note, "Founded", "a new cluster; to join an existing one, use `--join`");
+            shell.status(Tone::Note, "Bootstrapped", "a new cluster; to join an existing one, use `--join`");
         }
         shell.status(Tone::Good, "Ready", &format!("`{}` at https://{}", server.name(), server.address()));
         shell.status(Tone::Note, "Using", &format!("`{}` for the state", directory.display()));
-        let agent = machine.start(server.identity(), &server.members(), &directory, data, shell)?;
+        let agent = node.start(server.identity(), &server.servers(), &directory, data, shell)?;
         server.follow_branches(directory.join("builds"), builder(Arc::clone(&agent)));
-        if server.is_founder() {
+        if server.is_bootstrap_node() {
             shell.help("run `runi apply` in a workspace, in another terminal");
         }
         tokio::select! {
@@ -114,16 +114,16 @@ pub(super) fn exec(args: &UpArgs, global: &Global, shell: &Shell) -> Result<Exit
     })
 }
 
-/// The agent of this machine isolates the builds of its member.
-fn builder(agent: Arc<Agent>) -> Build {
+/// The agent of this node isolates the builds of its server.
+fn builder(agent: Arc<Agent>) -> CommitBuilder {
     Box::new(move |directory, arguments| {
         let agent = Arc::clone(&agent);
-        Box::pin(async move { agent.build(&directory, arguments).await })
+        Box::pin(async move { Ok(agent.build(&directory, arguments).await?) })
     })
 }
 
 /// Says when the disk becomes full, and when it has room again.
-async fn report_disk(server: &Server, shell: &Shell) {
+async fn report_disk(server: &ClusterServer, shell: &Shell) {
     let mut is_full = server.is_full();
     while is_full.wait_for(|is_full| *is_full).await.is_ok() {
         shell.warn("the disk is full; this server rejects writes until more than 100 MB are free");
@@ -135,7 +135,7 @@ async fn report_disk(server: &Server, shell: &Shell) {
 
 /// Makes sure that the user has credentials for this cluster, and a key whose signatures it accepts. The cluster works without them, so an error is
 /// only reported.
-async fn login(server: &Server, shell: &Shell) {
+async fn login(server: &ClusterServer, shell: &Shell) {
     if let Err(error) = try_login(server, shell).await {
         shell.warn(&format!(
             "you are not logged in: {}; the next `runi up` tries again",
@@ -144,7 +144,7 @@ async fn login(server: &Server, shell: &Shell) {
     }
 }
 
-async fn try_login(server: &Server, shell: &Shell) -> Result<(), CommandError> {
+async fn try_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
     match known_login(server)? {
         Some(login) => login.at(server.local_address()).write(),
         None => new_login(server, shell).await,
@@ -152,13 +152,13 @@ async fn try_login(server: &Server, shell: &Shell) -> Result<(), CommandError> {
 }
 
 /// Replaces credentials that were revoked. The cluster may have no leader yet, so nothing else waits for this. Never ends.
-async fn check_login(server: &Server, shell: &Shell) {
+async fn check_login(server: &ClusterServer, shell: &Shell) {
     let known = known_login(server)
         .ok()
         .flatten()
-        .filter(|_| server.is_founder());
+        .filter(|_| server.is_bootstrap_node());
     if let Some(token) = known.as_ref().and_then(Login::lasting_token)
-        && server.refuses(token).await
+        && server.rejects_token(token).await
     {
         match new_login(server, shell).await {
             Ok(()) => shell.status(
@@ -175,11 +175,11 @@ async fn check_login(server: &Server, shell: &Shell) {
     std::future::pending().await
 }
 
-fn known_login(server: &Server) -> Result<Option<Login>, CommandError> {
+fn known_login(server: &ClusterServer) -> Result<Option<Login>, CommandError> {
     Ok(Login::read()?.filter(|login| login.authority() == server.identity().authority()))
 }
 
-async fn new_login(server: &Server, shell: &Shell) -> Result<(), CommandError> {
+async fn new_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
     let key = SigningKey::generate();
     let user = std::env::var("USER").unwrap_or_else(|_| server.name().to_owned());
     let credentials = server

@@ -66,7 +66,7 @@ fn a_herd_reads_its_own_records_and_no_others() {
     ] {
         assert!(ours.contains(record), "{record}: {ours}");
     }
-    for foreign in ["other", "theirs", "account", "founded", "drained"] {
+    for foreign in ["other", "theirs", "account", "bootstrapped", "drained"] {
         assert!(!ours.contains(foreign), "{foreign}: {ours}");
     }
     let (_, theirs) = cluster.run_as("eve", root, &["cluster", "audit", "--herd", "other"]);

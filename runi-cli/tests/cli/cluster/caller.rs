@@ -1,4 +1,4 @@
-//! Calls the members in turn until one answers, as a program with a load balancer does.
+//! Calls the servers in turn until one answers, as a program with a load balancer does.
 
 use runi_api::v1::run::State;
 use runi_api::v1::{GetRunRequest, Run, StartRunsRequest};
@@ -48,7 +48,7 @@ impl Caller {
                 address: address.clone(),
                 ..self.credentials.clone()
             };
-            // A member may stand still, or only be slow.
+            // A server may stand still, or only be slow.
             let limit = Duration::from_secs(1) + start.elapsed() / 4;
             let answer = self.runtime.block_on(async {
                 tokio::time::timeout(limit, call(&mut connect(&credentials).unwrap())).await

@@ -1,8 +1,8 @@
-//! Machines whose clocks are wrong.
+//! Nodes whose clocks are wrong.
 
 use super::placement::team;
 use super::sandbox::in_sandbox;
-use super::{Cluster, MEMBER};
+use super::{Cluster, SERVER};
 use crate::support::skip;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +11,7 @@ use std::process::Command;
 pub(super) const MINUTE: i64 = 60;
 pub(super) const DAY: i64 = 24 * 60 * MINUTE;
 
-/// The wall clocks of machines, which libfaketime changes. Monotonic clocks stay as they are, and so do the clocks in slices. A killed process leaves
+/// The wall clocks of nodes, which libfaketime changes. Monotonic clocks stay as they are, and so do the clocks in slices. A killed process leaves
 /// files in `/dev/shm`, so this needs a sandbox.
 pub(super) struct Clocks {
     library: String,
@@ -35,25 +35,25 @@ impl Clocks {
         })
     }
 
-    fn file(&self, machine: &str) -> PathBuf {
-        self.directory.join(format!("{machine}.clock"))
+    fn file(&self, node: &str) -> PathBuf {
+        self.directory.join(format!("{node}.clock"))
     }
 
-    /// From now on, the clock of a machine is this number of seconds ahead.
-    pub(super) fn set(&self, machine: &str, seconds: i64) {
+    /// From now on, the clock of a node is this number of seconds ahead.
+    pub(super) fn set(&self, node: &str, seconds: i64) {
         let next = self.directory.join("next.clock");
         std::fs::write(&next, format!("{seconds:+}\n")).unwrap();
-        std::fs::rename(next, self.file(machine)).unwrap();
+        std::fs::rename(next, self.file(node)).unwrap();
     }
 
-    /// Lets a command use the clock of a machine.
-    pub(super) fn attach(&self, machine: &str, command: &mut Command) {
-        if !self.file(machine).exists() {
-            self.set(machine, 0);
+    /// Lets a command use the clock of a node.
+    pub(super) fn attach(&self, node: &str, command: &mut Command) {
+        if !self.file(node).exists() {
+            self.set(node, 0);
         }
         command
             .env("LD_PRELOAD", &self.library)
-            .env("FAKETIME_TIMESTAMP_FILE", self.file(machine));
+            .env("FAKETIME_TIMESTAMP_FILE", self.file(node));
         command.envs(
             [
                 "FAKETIME_NO_CACHE",
@@ -66,12 +66,12 @@ impl Clocks {
 }
 
 impl Cluster {
-    /// Starts the member `one` without data. Its clock is this number of seconds ahead.
+    /// Starts the server `one` without data. Its clock is this number of seconds ahead.
     fn add_with_clock(&mut self, clocks: &Clocks, seconds: i64) {
-        let mut command = self.command(self.home.path(), MEMBER);
+        let mut command = self.command(self.home.path(), SERVER);
         clocks.set("one", seconds);
         clocks.attach("one", &mut command);
-        self.start_machine(command, "one", MEMBER);
+        self.start_node(command, "one", SERVER);
     }
 }
 
@@ -123,7 +123,7 @@ fn versions_keep_their_order_when_the_clock_is_set_back() {
             let Some(clocks) = Clocks::new(cluster.home.path()) else {
                 return;
             };
-            // No machine has data yet, so the runs of both versions wait.
+            // No node has data yet, so the runs of both versions wait.
             cluster.add_with_clock(&clocks, 30 * MINUTE);
             cluster.text(root, &["apply"]);
             cluster.kill("one");

@@ -1,7 +1,7 @@
 //! What the cluster knows about datasets, and who can see it in the dashboard. `tests/oracles/dashboard` uses the pages in a browser.
 
 use super::tokens::two_herds;
-use super::{Cluster, MEMBER, PATIENCE};
+use super::{Cluster, SERVER, TIMEOUT};
 use crate::support::Space;
 use runi_api::Credentials;
 use serde_json::{Value, json};
@@ -119,7 +119,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
     // The examples are stored a moment after the run has ended.
     let start = Instant::now();
     while !cluster.page("bob", &last).1.contains("three") {
-        assert!(start.elapsed() < PATIENCE, "the page has no example");
+        assert!(start.elapsed() < TIMEOUT, "the page has no example");
     }
     let (status, page) = cluster.page("dan", &last);
     assert!(status == 200 && !page.contains("three"), "{page}");
@@ -293,7 +293,7 @@ fn a_dataset_has_a_history_which_only_its_herd_sees() {
         "runs.html",
         "quarantine.html",
         "herds.html",
-        "machines.html",
+        "nodes.html",
         "cost.html",
         &dataset,
         &columns,
@@ -385,7 +385,7 @@ fn other_sites_and_other_users_get_no_page() {
     cluster.add(
         "one",
         root,
-        &[MEMBER, &["--dashboard-host", "Runi.example.com"]].concat(),
+        &[SERVER, &["--dashboard-host", "Runi.example.com"]].concat(),
     );
     let (Credentials { address, token, .. }, browser) =
         (cluster.own_credentials(), cluster.browser());
@@ -443,7 +443,7 @@ fn other_sites_and_other_users_get_no_page() {
         .next()
         .unwrap()
         .unwrap();
-    cluster.machines.insert("dashboard", proxy);
+    cluster.nodes.insert("dashboard", proxy);
     let (server, _) = local.trim_end_matches('/').rsplit_once('/').unwrap();
     assert_eq!(
         [

@@ -1,13 +1,13 @@
-//! Members whose disks are full.
+//! Servers whose disks are full.
 
 use super::placement::team;
-use super::{Cluster, MEMBER, errors};
+use super::{Cluster, SERVER, errors};
 use crate::faults::SmallDisk;
 use crate::support::skip;
 use std::io::Write;
 use std::path::Path;
 
-/// A member needs about 100 MB of it.
+/// A server needs about 100 MB of it.
 const SIZE: &str = "size=140m";
 
 /// Takes the last byte, as another program would.
@@ -48,7 +48,7 @@ fn assert_secrets(cluster: &Cluster, root: &Path, stored: &[&str]) {
 }
 
 #[test]
-fn a_full_disk_makes_the_only_member_read_only_until_there_is_room() {
+fn a_full_disk_makes_the_only_server_read_only_until_there_is_room() {
     let space = team(&[("copy", "memory=500MiB")]);
     let root = space.root();
     let home = tempfile::tempdir().unwrap();
@@ -58,7 +58,7 @@ fn a_full_disk_makes_the_only_member_read_only_until_there_is_room() {
     };
     let mut cluster = Cluster::new();
     cluster.keep_state("one", &disk);
-    cluster.add("one", root, MEMBER);
+    cluster.add("one", root, SERVER);
     cluster.text(root, &["apply", "--wait"]);
     cluster.store_secret(root, "team/before");
 
@@ -73,7 +73,7 @@ fn a_full_disk_makes_the_only_member_read_only_until_there_is_room() {
     for _ in 0..2 {
         cluster.kill("one");
         fill(&disk);
-        cluster.add("one", root, MEMBER);
+        cluster.add("one", root, SERVER);
         assert_read_only(&cluster, root);
     }
 
@@ -81,12 +81,12 @@ fn a_full_disk_makes_the_only_member_read_only_until_there_is_room() {
     cluster.store_secret(root, "team/after");
     cluster.text(root, &["runs", "trigger", "--wait"]);
     cluster.kill("one");
-    cluster.add("one", root, MEMBER);
+    cluster.add("one", root, SERVER);
     assert_secrets(&cluster, root, &["before", "after"]);
 }
 
 #[test]
-fn changes_go_on_while_most_members_have_room() {
+fn changes_go_on_while_most_servers_have_room() {
     let space = team(&[("copy", "memory=500MiB")]);
     let root = space.root();
     let home = tempfile::tempdir().unwrap();
@@ -118,10 +118,10 @@ fn changes_go_on_while_most_members_have_room() {
             .any(|line| line.starts_with(name) && line.contains(text))
     };
 
-    // The first member leads, and has to give this up.
+    // The first server leads, and has to give this up.
     fill(&one);
     cluster.wait_for(root, &["cluster", "status"], |status| {
-        says(status, "one", "member, disk is full")
+        says(status, "one", "server, disk is full")
     });
     cluster.store_secret(root, "team/meanwhile");
     cluster.text(root, &["apply", "--wait"]);
@@ -142,7 +142,7 @@ fn changes_go_on_while_most_members_have_room() {
         .output()
         .unwrap();
     assert!(
-        errors(&refused).contains("disk of this member is full"),
+        errors(&refused).contains("disk of this server is full"),
         "{}",
         errors(&refused)
     );
@@ -150,7 +150,7 @@ fn changes_go_on_while_most_members_have_room() {
     let address = &cluster.addresses(root)["one"];
     let (_, metrics) = cluster.scrape_at(address, &cluster.own_credentials().token);
     assert!(
-        metrics.contains("runi_member_disk_full 1.0\n") && !metrics.contains("herd=\""),
+        metrics.contains("runi_server_disk_full 1.0\n") && !metrics.contains("herd=\""),
         "{metrics}"
     );
     assert_eq!(cluster.scrape_at(address, "wrong").0, 401);

@@ -2,7 +2,7 @@
 
 use super::placement::team;
 use super::remote::{PASSWORD, serve, serve_with};
-use super::{Cluster, MEMBER, PATIENCE, errors};
+use super::{Cluster, SERVER, TIMEOUT, errors};
 use crate::support::{Space, git};
 use std::io::Read;
 use std::net::TcpListener;
@@ -502,7 +502,7 @@ fn a_rollback_during_a_build_lasts() {
     let root = space.root().to_owned();
     let mut cluster = Cluster::new();
     // The taint keeps the runs from starting.
-    cluster.add("one", &root, &[MEMBER, &["--taint", "idle"]].concat());
+    cluster.add("one", &root, &[SERVER, &["--taint", "idle"]].concat());
     cluster.text(&root, &["apply"]);
     space.replace(FEATURE, "out/ours.csv", "out/second.csv");
     cluster.text(&root, &["apply"]);
@@ -521,7 +521,7 @@ fn a_rollback_during_a_build_lasts() {
             "cluster", "gitops", "add", &address, "--secret", "team/git", "--every", "1h",
         ],
     );
-    arrived.recv_timeout(PATIENCE).unwrap();
+    arrived.recv_timeout(TIMEOUT).unwrap();
     cluster.text(&root, &["cluster", "rollback"]);
     drop(release);
     cluster.wait_for(&root, &["cluster", "gitops", "list"], |text| {

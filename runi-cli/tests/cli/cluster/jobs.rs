@@ -155,7 +155,7 @@ Scenario: copy
     cluster.expect("ola", root, &erase[..6], 0, "add `--yes`");
     assert_eq!(rows(), [2, 2, 2]);
 
-    // While the erasure waits for the machine, a later run must not come first.
+    // While the erasure waits for the node, a later run must not come first.
     cluster.text(root, &["cluster", "drain", "one"]);
     let mut command = cluster.command(root, &erase);
     let erasure = command

@@ -5,18 +5,18 @@ use super::placement::team;
 use super::processes::{eventually, signal};
 use super::sandbox::in_sandbox;
 use super::usage::sum;
-use super::{Cluster, MEMBER};
+use super::{Cluster, SERVER};
 use prost_types::Timestamp;
 use serde_json::Value;
 use std::time::SystemTime;
 
 const HOUR: i64 = 60 * MINUTE;
-const MEMBERS: [&str; 3] = ["one", "two", "three"];
+const SERVERS: [&str; 3] = ["one", "two", "three"];
 
 #[test]
-fn each_time_gets_one_run_while_two_members_believe_that_they_lead() {
+fn each_time_gets_one_run_while_two_servers_believe_that_they_lead() {
     in_sandbox(
-        "each_time_gets_one_run_while_two_members_believe_that_they_lead",
+        "each_time_gets_one_run_while_two_servers_believe_that_they_lead",
         || {
             let space = team(&[("cancels", "memory=500MiB"), ("skips", "memory=500MiB")]);
             for (name, overlap) in [("cancels", "cancel"), ("skips", "skip")] {
@@ -39,14 +39,14 @@ fn each_time_gets_one_run_while_two_members_believe_that_they_lead() {
             let now = || Timestamp::from(SystemTime::now()).seconds;
             let first = (now() / HOUR + 1) * HOUR;
             let set = |hour: i64| {
-                MEMBERS
+                SERVERS
                     .iter()
                     .for_each(|name| clocks.set(name, first + hour * HOUR + 5 * MINUTE - now()))
             };
             set(0);
-            for name in MEMBERS {
+            for name in SERVERS {
                 // The taint keeps the runs waiting.
-                let mut command = cluster.command(root, &[MEMBER, &["--taint", "idle"]].concat());
+                let mut command = cluster.command(root, &[SERVER, &["--taint", "idle"]].concat());
                 if name != "one" {
                     command.args([
                         "--join",
@@ -54,7 +54,7 @@ fn each_time_gets_one_run_while_two_members_believe_that_they_lead() {
                     ]);
                 }
                 clocks.attach(name, &mut command);
-                cluster.start_machine(command, name, MEMBER);
+                cluster.start_node(command, name, SERVER);
             }
             cluster.wait_for(root, &["cluster", "status"], |status| {
                 !status.contains("does not answer")
@@ -153,7 +153,7 @@ fn each_time_gets_one_run_while_two_members_believe_that_they_lead() {
                 each(&skips, "state"),
                 ["WAITING", "SKIPPED", "SKIPPED", "SKIPPED"]
             );
-            // Each end is counted once, also those of the two runs of `runi apply`. The member that answers may be a moment behind.
+            // Each end is counted once, also those of the two runs of `runi apply`. The server that answers may be a moment behind.
             eventually("the counts", || {
                 let metrics = Some(cluster.metrics())
                     .filter(|metrics| metrics.contains("runi_runs_total"))?;

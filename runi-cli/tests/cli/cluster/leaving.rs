@@ -1,7 +1,7 @@
-//! Machines that join and leave.
+//! Nodes that join and leave.
 
 use super::runs::endless;
-use super::{Cluster, MEMBER, PATIENCE, errors};
+use super::{Cluster, SERVER, TIMEOUT, errors};
 use crate::support::Space;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 impl Cluster {
-    /// A command on a machine where nobody has credentials.
+    /// A command on a node where nobody has credentials.
     fn on(&self, name: &str, directory: &Path, arguments: &[&str]) -> Command {
         let mut command = self.command(directory, arguments);
         command
@@ -19,27 +19,22 @@ impl Cluster {
         command
     }
 
-    /// Waits until the process of a machine has ended without an error.
+    /// Waits until the process of a node has ended without an error.
     pub(super) fn wait_for_end(&mut self, name: &str) {
         let start = Instant::now();
         while self
-            .machines
+            .nodes
             .get_mut(name)
             .unwrap()
             .try_wait()
             .unwrap()
             .is_none()
         {
-            assert!(start.elapsed() < PATIENCE, "`{name}` goes on");
+            assert!(start.elapsed() < TIMEOUT, "`{name}` goes on");
             std::thread::sleep(Duration::from_millis(50));
         }
         assert!(
-            self.machines
-                .remove(name)
-                .unwrap()
-                .wait()
-                .unwrap()
-                .success(),
+            self.nodes.remove(name).unwrap().wait().unwrap().success(),
             "{name}"
         );
     }
@@ -69,7 +64,7 @@ fn the_leader_leaves_without_its_keys_and_can_join_again() {
         assert!(!cluster.state(name).join(file).exists(), "{file}");
     }
     // A service that starts it again must not found a cluster of its own.
-    let refused = cluster.on(name, root, MEMBER).output().unwrap();
+    let refused = cluster.on(name, root, SERVER).output().unwrap();
     assert!(
         errors(&refused).contains("has left"),
         "{}",
@@ -90,12 +85,12 @@ fn the_leader_leaves_without_its_keys_and_can_join_again() {
     let joined = join(&cluster);
     assert!(joined.status.success(), "{}", errors(&joined));
     assert!(errors(&join(&cluster)).contains("runi cluster leave"));
-    cluster.add(name, root, MEMBER);
+    cluster.add(name, root, SERVER);
     assert_eq!(cluster.addresses(root).len(), 3);
 }
 
 #[test]
-fn a_member_stays_while_the_others_need_it() {
+fn a_server_stays_while_the_others_need_it() {
     let space = Space::empty();
     let root = space.root();
     let mut cluster = Cluster::new();
@@ -107,7 +102,7 @@ fn a_member_stays_while_the_others_need_it() {
         .output()
         .unwrap();
     assert!(
-        errors(&refused).contains("too few members"),
+        errors(&refused).contains("too few servers"),
         "{}",
         errors(&refused)
     );
@@ -128,7 +123,7 @@ fn a_member_stays_while_the_others_need_it() {
         .output()
         .unwrap();
     assert!(
-        errors(&refused).contains("the only member"),
+        errors(&refused).contains("the only server"),
         "{}",
         errors(&refused)
     );
@@ -163,7 +158,7 @@ fn an_agent_leaves_after_its_runs() {
         .output()
         .unwrap();
     assert!(
-        errors(&impostor).contains("already has a machine `two`"),
+        errors(&impostor).contains("already has a node `two`"),
         "{}",
         errors(&impostor)
     );
@@ -190,6 +185,6 @@ fn an_agent_leaves_after_its_runs() {
     assert!(
         cluster
             .text(root, &["cluster", "audit"])
-            .contains("`two` removed the machine `two`")
+            .contains("`two` removed the node `two`")
     );
 }

@@ -1,21 +1,21 @@
-//! Whatever fails, a cluster answers like a single machine that never fails, and adds each batch of rows once. The tests are like those of
+//! Whatever fails, a cluster answers like a single node that never fails, and adds each batch of rows once. The tests are like those of
 //! [Jepsen](https://jepsen.io): clients work while a nemesis causes faults, and a checker reads what they have seen.
 
 mod batches;
 mod history;
-mod machines;
 mod nemesis;
+mod nodes;
 
 use super::caller::{Caller, RECOVERY};
 use super::clocks::DAY;
 use super::processes::within;
 use super::sandbox::in_sandbox;
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 use crate::support::Space;
 use batches::Batches;
 use history::Clients;
-use machines::{MEMBERS, Machines};
 use nemesis::{Fault, Nemesis, Role, STEPS};
+use nodes::{Nodes, SERVERS};
 use runi_api::v1::{ListSecretsRequest, ReadAuditRequest};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -27,10 +27,10 @@ fn eventually<T>(what: &str, find: impl FnMut() -> Option<T>) -> T {
 
 /// This one needs no root.
 #[test]
-fn members_that_are_killed_answer_like_one_that_never_fails() {
+fn servers_that_are_killed_answer_like_one_that_never_fails() {
     let space = Space::empty();
     let root = space.root();
-    // Clients know only these addresses, so a member comes back with the same one.
+    // Clients know only these addresses, so a server comes back with the same one.
     // The system gives these ports to nobody else meanwhile, because they are below its range.
     let candidates =
         (20_000 + std::process::id() % 10_000..).map(|port| format!("127.0.0.1:{port}"));
@@ -39,7 +39,7 @@ fn members_that_are_killed_answer_like_one_that_never_fails() {
         .take(3)
         .collect();
     let mut cluster = Cluster::at(&addresses[0], root);
-    for (name, address) in MEMBERS.iter().zip(&addresses).skip(1) {
+    for (name, address) in SERVERS.iter().zip(&addresses).skip(1) {
         let token = cluster.text(root, &["cluster", "join-token"]);
         cluster.add(
             name,
@@ -51,10 +51,10 @@ fn members_that_are_killed_answer_like_one_that_never_fails() {
     for _ in 0..3 {
         clients.wait_for_writes();
         let leader = cluster.leader(root);
-        let at = MEMBERS.iter().position(|name| *name == leader).unwrap();
-        cluster.kill(MEMBERS[at]);
+        let at = SERVERS.iter().position(|name| *name == leader).unwrap();
+        cluster.kill(SERVERS[at]);
         clients.wait_for_writes();
-        cluster.add(MEMBERS[at], root, &["up", "--listen", &addresses[at]]);
+        cluster.add(SERVERS[at], root, &["up", "--listen", &addresses[at]]);
     }
     clients.finish(&Caller::new(cluster.own_credentials(), addresses));
 }
@@ -132,14 +132,14 @@ fn no_fault_loses_or_doubles_a_write() {
     in_sandbox("no_fault_loses_or_doubles_a_write", || {
         let (plan, start) = (Plan::from_variables(), Instant::now());
         let space = Arc::new(batches::space(plan.tables));
-        let mut machines = Machines::start(space.root(), plan.disk);
-        machines.insist(&["apply"]);
-        let credentials = machines.cluster.own_credentials();
-        let clients = Clients::start(&credentials, &machines::addresses());
-        let caller = Arc::new(Caller::new(credentials, machines::addresses()));
+        let mut nodes = Nodes::start(space.root(), plan.disk);
+        nodes.insist(&["apply"]);
+        let credentials = nodes.cluster.own_credentials();
+        let clients = Clients::start(&credentials, &nodes::addresses());
+        let caller = Arc::new(Caller::new(credentials, nodes::addresses()));
         let batches = Batches::start(&space, &caller, plan.tables);
 
-        let mut nemesis = Nemesis::new(&mut machines, &caller, &plan.seed);
+        let mut nemesis = Nemesis::new(&mut nodes, &caller, &plan.seed);
         let step = |nemesis: &mut Nemesis, faults: &[(Fault, Role)], meanwhile: &dyn Fn()| {
             eprintln!("after {:.1?}:", start.elapsed());
             let note_jump = || {
@@ -183,9 +183,9 @@ fn no_fault_loses_or_doubles_a_write() {
         let runs = batches.finish(&caller, |runs| {
             let start = Instant::now();
             eventually("the end of all slices", || {
-                let left = machines.leftovers(runs);
+                let left = nodes.leftovers(runs);
                 assert!(
-                    left.is_empty() || start.elapsed() < PATIENCE,
+                    left.is_empty() || start.elapsed() < TIMEOUT,
                     "runs have left {left:?}"
                 );
                 left.is_empty().then_some(())

@@ -4,7 +4,7 @@ use super::caller::Caller;
 use super::gate::Gate;
 use super::placement::team;
 use super::processes::{control_groups, entries, eventually, signal};
-use super::{Cluster, MEMBER};
+use super::{Cluster, SERVER};
 use runi_api::v1::{ListRunsRequest, SetSecretRequest};
 use serde_json::Value;
 use std::net::TcpListener;
@@ -15,12 +15,12 @@ use std::time::Duration;
 const PUBLISHED: &str = "out/rows/_delta_log/00000000000000000000.json";
 
 impl Cluster {
-    /// Starts a member without data, so that it gets no runs. It waits this long for a missing agent.
-    pub(super) fn add_member(&mut self, name: &'static str, patience: Duration, more: &[&str]) {
-        let arguments = [MEMBER, more].concat();
+    /// Starts a server without data, so that it gets no runs. It waits this long for a missing agent.
+    pub(super) fn add_server(&mut self, name: &'static str, timeout: Duration, more: &[&str]) {
+        let arguments = [SERVER, more].concat();
         let mut command = self.command(self.home.path(), &arguments);
-        command.env("RUNI_TEST_PATIENCE", patience.as_secs().to_string());
-        self.start_machine(command, name, &arguments);
+        command.env("RUNI_TEST_AGENT_TIMEOUT", timeout.as_secs().to_string());
+        self.start_node(command, name, &arguments);
     }
 
     pub(super) fn add_agent(&mut self, name: &'static str, data: &Path) {
@@ -43,14 +43,14 @@ impl Cluster {
 #[test]
 fn a_run_outlives_a_long_time_without_a_leader() {
     // An agent needs some seconds to find the next leader.
-    let patience = Duration::from_secs(20);
+    let timeout = Duration::from_secs(20);
     let gate = Gate::closed();
     let space = gate.space();
     let root = space.root();
     let mut cluster = Cluster::new();
-    cluster.add_member("one", patience, &[]);
+    cluster.add_server("one", timeout, &[]);
     let token = cluster.text(root, &["cluster", "join-token"]);
-    cluster.add_member("two", patience, &["--join", token.trim()]);
+    cluster.add_server("two", timeout, &["--join", token.trim()]);
     cluster.add_agent("agent", root);
     cluster.text(root, &["apply"]);
     gate.wait_for_run();
@@ -63,7 +63,7 @@ fn a_run_outlives_a_long_time_without_a_leader() {
     });
     assert!(signal(follower, "STOP"));
     // This is the length of the outage. A longer one must have the same result.
-    std::thread::sleep(patience + Duration::from_secs(4));
+    std::thread::sleep(timeout + Duration::from_secs(4));
     gate.open();
     eventually("the rows", || space.exists(PUBLISHED).then_some(()));
     assert!(signal(follower, "CONT"));
@@ -84,7 +84,7 @@ fn the_run_of_a_lost_agent_is_done_again_with_the_result_of_one() {
     let space = gate.space();
     let root = space.root();
     let mut cluster = Cluster::new();
-    cluster.add_member("one", Duration::from_secs(3), &[]);
+    cluster.add_server("one", Duration::from_secs(3), &[]);
     cluster.add_agent("first", root);
     cluster.text(root, &["apply"]);
     gate.wait_for_run();
@@ -118,11 +118,11 @@ fn the_run_of_a_lost_agent_is_done_again_with_the_result_of_one() {
 }
 
 #[test]
-fn an_agent_does_not_wait_for_a_member_that_stands_still() {
+fn an_agent_does_not_wait_for_a_server_that_stands_still() {
     let space = team(&[("copy", "memory=500MiB")]);
     let root = space.root();
     let mut cluster = Cluster::new();
-    cluster.add_member("one", Duration::from_secs(3), &[]);
+    cluster.add_server("one", Duration::from_secs(3), &[]);
     cluster.add_agent("agent", root);
     cluster.kill("agent");
     // The system accepts connections here, as for a process that is paused.
@@ -131,7 +131,7 @@ fn an_agent_does_not_wait_for_a_member_that_stands_still() {
         silent.local_addr().unwrap().to_string(),
         cluster.own_credentials().address,
     ];
-    runi_cluster::remember_members(&cluster.state("agent"), &addresses).unwrap();
+    runi_cluster::remember_servers(&cluster.state("agent"), &addresses).unwrap();
     cluster.add(
         "agent",
         root,
@@ -147,7 +147,7 @@ fn a_lost_agent_is_noticed_while_other_things_change() {
     let space = gate.space();
     let root = space.root();
     let mut cluster = Cluster::new();
-    cluster.add_member("one", Duration::from_secs(3), &[]);
+    cluster.add_server("one", Duration::from_secs(3), &[]);
     cluster.add_agent("agent", root);
     cluster.text(root, &["apply"]);
     gate.wait_for_run();
@@ -182,7 +182,7 @@ fn an_agent_removes_what_it_has_left_when_it_was_killed() {
     let space = gate.space();
     let root = space.root();
     let mut cluster = Cluster::new();
-    cluster.add_member("one", Duration::from_secs(60), &[]);
+    cluster.add_server("one", Duration::from_secs(60), &[]);
     cluster.add_agent("agent", root);
     cluster.text(root, &["apply"]);
     gate.wait_for_run();

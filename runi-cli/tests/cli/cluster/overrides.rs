@@ -161,7 +161,7 @@ fn an_override_reaches_the_runs_until_it_ends() {
         0,
         "Removed the override",
     );
-    // On a slow machine, a near end can be over before the cluster gets it.
+    // On a slow node, a near end can be over before the cluster gets it.
     let ends_in = |seconds: u64| {
         cluster
             .run(

@@ -1,4 +1,4 @@
-//! Which machine gets a run, and why.
+//! Which node gets a run, and why.
 
 use super::{Cluster, errors};
 use crate::support::Space;

@@ -1,6 +1,6 @@
-//! The processes of machines and slices, as Linux shows them.
+//! The processes of nodes and slices, as Linux shows them.
 
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Waits for something that is certain to come.
 pub(super) fn eventually<T>(what: &str, find: impl FnMut() -> Option<T>) -> T {
-    within(PATIENCE, what, find)
+    within(TIMEOUT, what, find)
 }
 
 pub(super) fn within<T>(limit: Duration, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
@@ -71,14 +71,14 @@ pub(super) fn control_groups() -> Vec<PathBuf> {
 }
 
 impl Cluster {
-    pub(super) fn process(&self, machine: &str) -> u32 {
-        self.machines[machine].id()
+    pub(super) fn process(&self, node: &str) -> u32 {
+        self.nodes[node].id()
     }
 
-    /// Waits until a machine has a slice. Returns the process that the agent has started, and the one inside.
-    pub(super) fn slice(&self, machine: &str) -> [u32; 2] {
+    /// Waits until a node has a slice. Returns the process that the agent has started, and the one inside.
+    pub(super) fn slice(&self, node: &str) -> [u32; 2] {
         eventually("a slice", || {
-            let outer = *children_of(self.process(machine)).first()?;
+            let outer = *children_of(self.process(node)).first()?;
             Some([outer, *children_of(outer).first()?])
         })
     }

@@ -216,21 +216,21 @@ fn a_failed_run_stops_those_that_read_its_output() {
 }
 
 #[test]
-fn a_run_survives_a_restart_of_its_machine_and_is_cancelled() {
+fn a_run_survives_a_restart_of_its_node_and_is_cancelled() {
     let space = endless();
     let root = space.root();
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["apply"]);
     cluster.wait_for(root, &["runs", "ps"], |text| text.contains("running"));
-    let mut machine = cluster.machines.remove("one").unwrap();
+    let mut node = cluster.nodes.remove("one").unwrap();
     assert!(
         Command::new("kill")
-            .arg(machine.id().to_string())
+            .arg(node.id().to_string())
             .status()
             .unwrap()
             .success()
     );
-    assert!(machine.wait().unwrap().success());
+    assert!(node.wait().unwrap().success());
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
     cluster.wait_for(root, &["runs", "why", "copy-rows"], |text| {
         text.contains("will run again")
@@ -247,7 +247,7 @@ fn roles_decide_who_may_do_what() {
     let root = space.root();
     let cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
-    // `ada` may run and approve, members of `support-desk` may read, and `eve` may do nothing.
+    // `ada` may run and approve, servers of `support-desk` may read, and `eve` may do nothing.
     let accounts = tempfile::tempdir().unwrap();
     for (name, group) in [("ada", "x"), ("bob", "support-desk"), ("eve", "x")] {
         let file = accounts.path().join(name);
@@ -594,12 +594,12 @@ fn an_artifact_that_was_changed_after_apply_does_not_run() {
     let mut cluster = Cluster::start(root);
     cluster.text(root, &["apply", "--wait"]);
     // Unlike a crash, this writes the whole state to the disk.
-    let mut machine = cluster.machines.remove("one").unwrap();
+    let mut node = cluster.nodes.remove("one").unwrap();
     Command::new("sh")
-        .args(["-c", &format!("kill {}", machine.id())])
+        .args(["-c", &format!("kill {}", node.id())])
         .status()
         .unwrap();
-    machine.wait().unwrap();
+    node.wait().unwrap();
 
     let database = redb::Database::open(cluster.home.path().join("one/barn/state.redb")).unwrap();
     let change = database.begin_write().unwrap();
@@ -653,7 +653,7 @@ fn each_list_is_also_json() {
     cluster.store_secret(space.root(), "rows/key");
     assert_eq!(json("runs why copy-rows")["run"]["scenario"], "copy-rows");
     assert_eq!(json("cluster secret list")[0]["name"], "key");
-    assert_eq!(json("cluster status")["members"][0]["leader"], true);
+    assert_eq!(json("cluster status")["servers"][0]["leader"], true);
     assert_eq!(
         json("cluster auth list")[0]["name"],
         json("cluster auth tokens")[0]["account"]

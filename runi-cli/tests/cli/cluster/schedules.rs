@@ -2,7 +2,7 @@
 
 use super::clocks::{Clocks, DAY};
 use super::sandbox::in_sandbox;
-use super::{Cluster, MEMBER, errors};
+use super::{Cluster, SERVER, errors};
 use crate::support::Space;
 use runi_model::interval::{Interval, IntervalUnit};
 use serde_json::Value;
@@ -148,9 +148,9 @@ fn a_laptop_catches_up_and_runs_each_day_once() {
         let set =
             |number: usize, hour: i64| clocks.set("one", day[number].start() + hour * HOUR - now());
         let start = |cluster: &mut Cluster| {
-            let mut command = cluster.command(root, MEMBER);
+            let mut command = cluster.command(root, SERVER);
             clocks.attach("one", &mut command);
-            cluster.start_machine(command, "one", MEMBER);
+            cluster.start_node(command, "one", SERVER);
         };
         let succeeded = |last: usize| {
             (0..=last)

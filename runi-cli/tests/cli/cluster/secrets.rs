@@ -3,7 +3,7 @@
 use super::gate::Gate;
 use super::placement::team;
 use super::processes::eventually;
-use super::{Cluster, MEMBER, PATIENCE};
+use super::{Cluster, SERVER, TIMEOUT};
 use crate::support::Space;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -40,7 +40,7 @@ fn assert_hidden(place: &str, text: &str) {
     );
 }
 
-/// A member without data, and the machine `agent`, whose run has the canary and waits at the gate. Both print all that they can.
+/// A server without data, and the node `agent`, whose run has the canary and waits at the gate. Both print all that they can.
 fn running(gate: &Gate, root: &Path) -> Cluster {
     let mut cluster = Cluster::new();
     let home = cluster.home.path().to_owned();
@@ -51,9 +51,9 @@ fn running(gate: &Gate, root: &Path) -> Cluster {
         if fs::metadata("/proc/self").unwrap().uid() == 0 {
             command.gid(65534);
         }
-        cluster.start_machine(command, name, arguments);
+        cluster.start_node(command, name, arguments);
     };
-    start(&mut cluster, "one", MEMBER);
+    start(&mut cluster, "one", SERVER);
     let token = cluster.text(
         root,
         &["cluster", "join-token", "--agent", "--herd", "team"],
@@ -94,7 +94,7 @@ fn no_process_log_or_file_shows_a_secret() {
     let cluster = running(&gate, root);
     let [outer, inner] = cluster.slice("agent");
     for (name, process) in [
-        ("member", cluster.process("one")),
+        ("server", cluster.process("one")),
         ("agent", cluster.process("agent")),
         ("outer", outer),
         ("inner", inner),
@@ -143,7 +143,7 @@ fn no_process_log_or_file_shows_a_secret() {
     ] {
         assert_hidden(command[0], &cluster.text(root, command));
     }
-    // The logs of the machines are among these files.
+    // The logs of the nodes are among these files.
     assert!(["one.log", "agent.log"].iter().all(|log| {
         fs::read_to_string(cluster.home.path().join(log))
             .unwrap()
@@ -255,7 +255,7 @@ fn code<T>(answer: Result<T, Status>) -> Code {
 /// The next run that an agent gets. `None` if the cluster closes the connection before.
 async fn next_start(orders: &mut Streaming<api::Order>) -> Option<api::Start> {
     loop {
-        if let Some(order::Order::Start(start)) = tokio::time::timeout(PATIENCE, orders.message())
+        if let Some(order::Order::Start(start)) = tokio::time::timeout(TIMEOUT, orders.message())
             .await
             .unwrap()
             .unwrap()?
@@ -266,9 +266,9 @@ async fn next_start(orders: &mut Streaming<api::Order>) -> Option<api::Start> {
     }
 }
 
-/// Whoever has a machine of the other herd can make any call with its certificate.
+/// Whoever has a node of the other herd can make any call with its certificate.
 async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gate) {
-    let invitation = cluster
+    let join_token = cluster
         .text(
             root,
             &["cluster", "join-token", "--agent", "--herd", "rival"],
@@ -278,16 +278,16 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
         .unwrap();
     let state = tempfile::tempdir().unwrap();
     assert!(
-        runi_cluster::join_as_agent(state.path(), "agent", Some(&invitation))
+        runi_cluster::join_as_agent(state.path(), "agent", Some(&join_token))
             .await
             .is_err(),
         "it has taken the name of an agent"
     );
     let state = tempfile::tempdir().unwrap();
-    let (identity, members) = runi_cluster::join_as_agent(state.path(), "thief", Some(&invitation))
+    let (identity, servers) = runi_cluster::join_as_agent(state.path(), "thief", Some(&join_token))
         .await
         .unwrap();
-    let channel = identity.channel(&members[0]).unwrap();
+    let channel = identity.channel(&servers[0]).unwrap();
     let mut agents = AgentsClient::new(channel.clone());
     let text = |field: &str| victim[field].as_str().unwrap().to_owned();
     let attempt = api::Attempt {
@@ -296,7 +296,7 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
     };
 
     // It says that it is the other agent, and that it has its run and the data of all herds.
-    let offer = api::AttendRequest {
+    let offer = api::RegisterRequest {
         name: "agent".to_owned(),
         capacity: Some(api::Resources {
             cpu_milli: 64_000,
@@ -305,9 +305,9 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
         }),
         active: vec![attempt.clone()],
         herds: vec!["*".to_owned(), "team".to_owned()],
-        ..api::AttendRequest::default()
+        ..api::RegisterRequest::default()
     };
-    let mut orders = agents.attend(offer).await.unwrap().into_inner();
+    let mut orders = agents.register(offer).await.unwrap().into_inner();
     let own = next_start(&mut orders).await.unwrap();
     assert_eq!(own.run.unwrap().herd, "rival");
     assert_eq!(
@@ -325,7 +325,7 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
         code(agents.get_artifact(artifact.clone()).await),
         Code::PermissionDenied
     );
-    // Members name the caller with this header when they pass a call on.
+    // Servers name the caller with this header when they pass a call on.
     let mut forged = Request::new(artifact);
     let caller = json!({ "name": "agent", "groups": [], "is_admin": true, "agent": "agent" });
     forged.metadata_mut().insert(
@@ -389,7 +389,7 @@ async fn ask_as_agent(cluster: &Cluster, root: &Path, victim: &Value, gate: &Gat
     };
     assert_eq!(code(logins.log_in(login).await), Code::PermissionDenied);
 
-    // The next run does not go to it, although no other machine can take it.
+    // The next run does not go to it, although no other node can take it.
     gate.open();
     cluster.text(root, &["cluster", "drain", "agent", "--wait"]);
     cluster.text(root, &["runs", "trigger"]);

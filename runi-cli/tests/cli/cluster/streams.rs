@@ -2,7 +2,7 @@
 
 use super::processes::{entries, eventually, signal};
 use super::usage::sum;
-use super::{Cluster, MEMBER, errors};
+use super::{Cluster, SERVER, errors};
 use crate::support::Space;
 use serde_json::Value;
 use std::path::Path;
@@ -284,7 +284,7 @@ fn a_stream_moves_when_its_agent_is_drained_or_lost() {
     let space = clicks();
     let root = space.root();
     let mut cluster = Cluster::new();
-    cluster.add_member("one", Duration::ZERO, &[]);
+    cluster.add_server("one", Duration::ZERO, &[]);
     cluster.add_agent("two", root);
     cluster.text(root, &["apply", "--wait"]);
     cluster.add_agent("three", root);
@@ -328,9 +328,9 @@ fn a_run_that_waits_for_a_stream_says_so_and_gets_its_turn() {
 
     // The leader dies, and comes back with shorter runs.
     cluster.kill("one");
-    let mut command = cluster.command(root, MEMBER);
+    let mut command = cluster.command(root, SERVER);
     command.env("RUNI_TEST_TERM", "0");
-    cluster.start_machine(command, "one", MEMBER);
+    cluster.start_node(command, "one", SERVER);
     eventually("the reader", || space.exists("out/copy.csv").then_some(()));
     click(&space, 2);
     written(&space, 1);

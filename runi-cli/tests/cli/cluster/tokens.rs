@@ -1,7 +1,7 @@
 //! Tokens: what they say, what narrow ones can do, and how they end.
 
 use super::placement::team;
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 use crate::login::new_key;
 use crate::support::Space;
 use base64::Engine as _;
@@ -52,7 +52,7 @@ impl Cluster {
         login["token"].as_str().unwrap().to_owned()
     }
 
-    /// Lets an account create a narrow token, which [`Self::run_as`] knows as `name`. Returns its id.
+    /// Lets an account create a scoped token, which [`Self::run_as`] knows as `name`. Returns its id.
     fn narrow(&self, account: &str, root: &Path, name: &str, options: &[&str]) -> String {
         let out = self.account(name);
         let (code, text) = self.run_as(
@@ -310,7 +310,7 @@ fn a_token_ends_at_once_when_it_is_revoked() {
     let mut changes = runtime.block_on(watch).unwrap().into_inner();
     let mut next = || {
         runtime.block_on(async {
-            tokio::time::timeout(PATIENCE, changes.message())
+            tokio::time::timeout(TIMEOUT, changes.message())
                 .await
                 .unwrap()
         })
@@ -447,7 +447,7 @@ fn crafted_tokens_are_refused() {
     }
     let (short, start) = (create(&cluster, "1s"), Instant::now());
     while cluster.accepts(&short) {
-        assert!(start.elapsed() < PATIENCE, "it does not expire");
+        assert!(start.elapsed() < TIMEOUT, "it does not expire");
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -487,7 +487,7 @@ fn another_leader_knows_when_tokens_end() {
 }
 
 #[test]
-fn each_member_knows_at_once_that_a_token_is_created_or_revoked() {
+fn each_server_knows_at_once_that_a_token_is_created_or_revoked() {
     let space = Space::empty();
     let root = space.root();
     let mut cluster = Cluster::new();
@@ -526,13 +526,13 @@ fn each_member_knows_at_once_that_a_token_is_created_or_revoked() {
     });
 }
 
-/// Repeats a call while the members elect a leader.
+/// Repeats a call while the servers elect a leader.
 async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<T, Status>) -> Result<T, Status> {
     let start = Instant::now();
     loop {
         match call().await {
             Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown) => {
-                assert!(start.elapsed() < PATIENCE, "{status}")
+                assert!(start.elapsed() < TIMEOUT, "{status}")
             }
             answer => return answer,
         }
@@ -619,7 +619,7 @@ fn a_repeated_request_needs_the_role_again() {
 }
 
 #[test]
-fn the_first_member_replaces_its_revoked_credentials_while_another_one_leads() {
+fn the_first_server_replaces_its_revoked_credentials_while_another_one_leads() {
     let space = Space::empty();
     let root = space.root();
     let mut cluster = Cluster::new();
@@ -653,7 +653,7 @@ fn the_first_member_replaces_its_revoked_credentials_while_another_one_leads() {
     cluster.add("one", root, &["up", "--listen", "127.0.0.1:0"]);
     let start = Instant::now();
     while cluster.own_credentials().token == old {
-        assert!(start.elapsed() < PATIENCE);
+        assert!(start.elapsed() < TIMEOUT);
         std::thread::sleep(Duration::from_millis(50));
     }
     assert!(

@@ -1,8 +1,8 @@
-//! Members that are restarted one after the other, and files of other versions.
+//! Servers that are restarted one after the other, and files of other versions.
 
 use super::caller::Caller;
 use super::placement::team;
-use super::{Cluster, MEMBER, PROGRAM, errors};
+use super::{Cluster, PROGRAM, SERVER, errors};
 use crate::support::Space;
 use runi_api::v1::run::State;
 use runi_api::v1::{ListRunsRequest, ListSecretsRequest, SetSecretRequest};
@@ -14,11 +14,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-/// Stops a machine as a service manager does.
+/// Stops a node as a service manager does.
 fn stop(cluster: &mut Cluster, name: &str) {
     assert!(
         Command::new("kill")
-            .arg(cluster.machines[name].id().to_string())
+            .arg(cluster.nodes[name].id().to_string())
             .status()
             .unwrap()
             .success()
@@ -26,15 +26,11 @@ fn stop(cluster: &mut Cluster, name: &str) {
     cluster.wait_for_end(name);
 }
 
-fn edit_machine(state: &Path, edit: impl FnOnce(&mut serde_json::Map<String, Value>)) {
-    let mut machine =
-        serde_json::from_slice(&std::fs::read(state.join("machine.json")).unwrap()).unwrap();
-    edit(&mut machine);
-    std::fs::write(
-        state.join("machine.json"),
-        Value::Object(machine).to_string(),
-    )
-    .unwrap();
+fn edit_node(state: &Path, edit: impl FnOnce(&mut serde_json::Map<String, Value>)) {
+    let mut node =
+        serde_json::from_slice(&std::fs::read(state.join("node.json")).unwrap()).unwrap();
+    edit(&mut node);
+    std::fs::write(state.join("node.json"), Value::Object(node).to_string()).unwrap();
 }
 
 #[test]
@@ -58,22 +54,19 @@ fn what_a_later_version_has_written_is_refused() {
     };
     let start = || {
         cluster
-            .command(root, MEMBER)
+            .command(root, SERVER)
             .arg("--state")
             .arg(&state)
             .output()
             .unwrap()
     };
 
-    edit_machine(&state, |machine| {
-        assert_eq!(
-            machine.insert("version".to_owned(), 2.into()),
-            Some(1.into())
-        )
+    edit_node(&state, |node| {
+        assert_eq!(node.insert("version".to_owned(), 2.into()), Some(1.into()))
     });
     assert_refused(start());
     // Files without a version are those of the first one.
-    edit_machine(&state, |machine| drop(machine.remove("version")));
+    edit_node(&state, |node| drop(node.remove("version")));
 
     let replace_position = |position: &[u8]| {
         let database = redb::Database::open(state.join("barn/state.redb")).unwrap();
@@ -105,7 +98,7 @@ fn what_a_later_version_has_written_is_refused() {
         ));
     }
 
-    cluster.add("one", root, MEMBER);
+    cluster.add("one", root, SERVER);
     assert!(
         cluster
             .text(root, &["cluster", "secret", "list"])
@@ -140,7 +133,7 @@ impl Drop for Stop<'_> {
 
 /// If `RUNI_OLDER_PROGRAM` names an older version, the cluster begins with it, and each restart is an upgrade.
 #[test]
-fn members_are_restarted_in_turn_while_runs_go_on() {
+fn servers_are_restarted_in_turn_while_runs_go_on() {
     let space = team(&[("copy", "memory=500MiB")]);
     let root = space.root();
     let mut cluster = Cluster::new();
@@ -172,7 +165,7 @@ fn members_are_restarted_in_turn_while_runs_go_on() {
         for name in ["one", "two", "three"] {
             stop(&mut cluster, name);
             wait_for_two_runs();
-            cluster.add(name, root, MEMBER);
+            cluster.add(name, root, SERVER);
             cluster.wait_for(root, &["cluster", "status"], |status| {
                 !status.contains("does not answer")
             });

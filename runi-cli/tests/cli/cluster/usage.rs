@@ -3,7 +3,7 @@
 use super::processes::{eventually, signal};
 use super::runs::endless;
 use super::tokens::two_herds;
-use super::{Cluster, MEMBER};
+use super::{Cluster, SERVER};
 use crate::telemetry::{Receiver, TRACE, TRACEPARENT};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -11,9 +11,9 @@ use std::path::Path;
 
 impl Cluster {
     fn start_with(&mut self, receiver: &Receiver, root: &Path) {
-        let mut command = self.command(root, MEMBER);
+        let mut command = self.command(root, SERVER);
         command.envs(receiver.variables());
-        self.start_machine(command, "one", MEMBER);
+        self.start_node(command, "one", SERVER);
     }
 
     /// The status and the text of `/metrics`.

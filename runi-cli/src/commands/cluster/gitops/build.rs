@@ -1,4 +1,4 @@
-//! `runi cluster gitops build`, which only members start, in a slice: makes a signed artifact of a commit.
+//! `runi cluster gitops build`, which only servers start, in a slice: makes a signed artifact of a commit.
 //!
 //! It reads the objects of git in `repository`, and never checks them out. It prints a new public key, a line break, and the archive.
 

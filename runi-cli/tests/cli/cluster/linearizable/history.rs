@@ -1,4 +1,4 @@
-//! Clients that count up and read the versions of secrets at each member, and the check of what they have seen.
+//! Clients that count up and read the versions of secrets at each server, and the check of what they have seen.
 
 use super::eventually;
 use crate::cluster::caller::Caller;
@@ -166,7 +166,7 @@ async fn record(client: Client, kind: Call, seen: Arc<Mutex<Seen>>) {
     }
 }
 
-/// A reader and a writer for each member.
+/// A reader and a writer for each server.
 pub(super) struct Clients {
     seen: Arc<Mutex<Seen>>,
     runtime: Runtime,
@@ -220,7 +220,7 @@ impl Clients {
         eventually("writes", || (later() >= 5).then_some(()));
     }
 
-    /// Asserts that all answers are those of a single machine, and that no write is lost. Returns the number of versions of all secrets.
+    /// Asserts that all answers are those of a single node, and that no write is lost. Returns the number of versions of all secrets.
     pub(super) fn finish(self, caller: &Caller) -> usize {
         drop(self.runtime);
         let mut seen = self.seen.lock().unwrap();

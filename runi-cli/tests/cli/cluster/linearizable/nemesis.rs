@@ -1,7 +1,7 @@
 //! Causes faults, and ends them.
 
 use super::eventually;
-use super::machines::{self, AGENTS, MEMBERS, Machines, connect_all, cut};
+use super::nodes::{self, AGENTS, Nodes, SERVERS, connect_all, cut};
 use crate::cluster::caller::Caller;
 use crate::cluster::clocks::{DAY, MINUTE};
 use crate::cluster::disks::{fill, free};
@@ -21,9 +21,9 @@ pub(super) enum Role {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fault {
-    /// It reaches no other machine.
+    /// It reaches no other node.
     Isolate,
-    /// It does not reach one of the members, but all other machines reach both.
+    /// It does not reach one of the servers, but all other nodes reach both.
     Bridge,
     /// `kill -9`. It starts again at the end.
     Kill,
@@ -74,17 +74,17 @@ const OTHERS: &[(Fault, Role)] = &[
 ];
 
 pub(super) struct Nemesis<'a> {
-    machines: &'a mut Machines,
+    nodes: &'a mut Nodes,
     caller: &'a Caller,
     random: blake3::OutputReader,
-    /// The members whose disks are full.
+    /// The servers whose disks are full.
     full: BTreeSet<&'static str>,
 }
 
 impl<'a> Nemesis<'a> {
-    pub(super) fn new(machines: &'a mut Machines, caller: &'a Caller, seed: &str) -> Self {
+    pub(super) fn new(nodes: &'a mut Nodes, caller: &'a Caller, seed: &str) -> Self {
         Self {
-            machines,
+            nodes,
             caller,
             random: blake3::Hasher::new().update(seed.as_bytes()).finalize_xof(),
             full: BTreeSet::new(),
@@ -108,25 +108,25 @@ impl<'a> Nemesis<'a> {
             .call(async |client| client.get_status(GetStatusRequest {}).await)
     }
 
-    fn other_member(&mut self, than: &str) -> &'static str {
-        let next = MEMBERS
+    fn other_server(&mut self, than: &str) -> &'static str {
+        let next = SERVERS
             .iter()
             .position(|name| *name == than)
             .unwrap_or_default()
             + self.choose(&[1, 2]);
-        MEMBERS[next % MEMBERS.len()]
+        SERVERS[next % SERVERS.len()]
     }
 
     pub(super) fn cause(&mut self, faults: &[(Fault, Role)]) {
         let leader = eventually("a leader", || {
             let leader = self
                 .status()
-                .members
+                .servers
                 .into_iter()
-                .find(|member| member.leader)?;
-            MEMBERS.into_iter().find(|name| *name == leader.name)
+                .find(|server| server.leader)?;
+            SERVERS.into_iter().find(|name| *name == leader.name)
         });
-        let (follower, agent) = (self.other_member(leader), self.machines.busy_agent());
+        let (follower, agent) = (self.other_server(leader), self.nodes.busy_agent());
         for (fault, role) in faults {
             let name = match role {
                 Leader => leader,
@@ -140,83 +140,83 @@ impl<'a> Nemesis<'a> {
 
     fn strike(&mut self, fault: Fault, name: &'static str) {
         let process = self
-            .machines
+            .nodes
             .cluster
-            .machines
+            .nodes
             .get(name)
             .map(std::process::Child::id);
         match fault {
-            Isolate => machines::all()
+            Isolate => nodes::all()
                 .filter(|other| *other != name)
                 .for_each(|other| cut(name, other)),
-            Bridge => cut(name, self.other_member(name)),
+            Bridge => cut(name, self.other_server(name)),
             Kill | Restart => {
                 if process.is_some() {
-                    self.machines.cluster.kill(name);
+                    self.nodes.cluster.kill(name);
                 }
                 if let Restart = fault {
-                    self.machines.boot(name, &[]);
+                    self.nodes.boot(name, &[]);
                 }
             }
             Pause => assert!(process.is_none_or(|process| signal(process, "STOP"))),
             Clock(seconds) => self
-                .machines
+                .nodes
                 .clocks
                 .iter()
                 .for_each(|clocks| clocks.set(name, seconds)),
             FullDisk => {
-                fill(&self.machines.cluster.state(name));
+                fill(&self.nodes.cluster.state(name));
                 self.full.insert(name);
             }
         }
     }
 
-    /// Ends all faults, and waits until all machines take part again.
+    /// Ends all faults, and waits until all nodes take part again.
     pub(super) fn heal(&mut self) {
         let full = std::mem::take(&mut self.full);
         full.iter()
-            .for_each(|name| free(&self.machines.cluster.state(name)));
+            .for_each(|name| free(&self.nodes.cluster.state(name)));
         connect_all();
-        for name in machines::all() {
-            self.machines
+        for name in nodes::all() {
+            self.nodes
                 .clocks
                 .iter()
                 .for_each(|clocks| clocks.set(name, 0));
-            match self.machines.cluster.machines.get(name) {
+            match self.nodes.cluster.nodes.get(name) {
                 Some(process) => assert!(signal(process.id(), "CONT")),
-                None => self.machines.boot(name, &[]),
+                None => self.nodes.boot(name, &[]),
             }
         }
-        eventually("all machines", || {
-            for name in machines::all() {
+        eventually("all nodes", || {
+            for name in nodes::all() {
                 if let Some(end) = self
-                    .machines
+                    .nodes
                     .cluster
-                    .machines
+                    .nodes
                     .get_mut(name)
                     .unwrap()
                     .try_wait()
                     .unwrap()
                 {
-                    // A member ends if the disk gets full in the middle of a write.
+                    // A server ends if the disk gets full in the middle of a write.
                     assert!(
                         full.contains(name) && end.code() == Some(4),
                         "`{name}` has ended: {end}"
                     );
-                    self.machines.boot(name, &[]);
+                    self.nodes.boot(name, &[]);
                 }
             }
             let Status {
-                members, agents, ..
+                servers, agents, ..
             } = self.status();
             let is_there = |name: &&str| {
                 agents
                     .iter()
                     .any(|agent| agent.name == *name && agent.connected)
             };
-            (members
+            (servers
                 .iter()
-                .all(|member| member.connected && !member.disk_full)
+                .all(|server| server.connected && !server.disk_full)
                 && AGENTS.iter().all(is_there))
             .then_some(())
         });

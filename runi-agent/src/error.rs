@@ -1,0 +1,85 @@
+//! Errors from starting slices. Their messages become the failure reasons that users see.
+
+use runi_api::MAX_MESSAGE;
+use runi_sbom::{ArtifactError, ContentsError};
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+/// Why a path that a scenario uses cannot be mounted.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    #[error(
+        "the agent has no data directory for the herd `{0}`; start the agent with `--data {0}=DIR`"
+    )]
+    NoDataDirectory(String),
+    #[error(
+        "the herd `{herd}` cannot use `{path}` on this agent; start the agent with `--data {herd}={path}`"
+    )]
+    NotAllowed { herd: String, path: PathBuf },
+    #[error("`{0}` leaves the data directory")]
+    PathEscapes(PathBuf),
+    #[error("`{0}` leads out of the data directory")]
+    SymlinkEscapes(PathBuf),
+    #[error("`{0}` is for the state of Runi")]
+    Reserved(PathBuf),
+    #[error("cannot create `{path}`: {source}")]
+    Create { path: PathBuf, source: io::Error },
+}
+
+/// Why the agent cannot start or supervise a slice.
+#[derive(Debug, thiserror::Error)]
+pub enum LaunchError {
+    #[error("cannot fetch the artifact: {}", .0.message())]
+    Fetch(tonic::Status),
+    #[error(transparent)]
+    Artifact(#[from] ArtifactError),
+    #[error("another version of Runi has built the artifact; use `runi apply` again")]
+    IncompatibleArtifact,
+    #[error("the artifact does not have the scenario")]
+    MissingScenario,
+    /// The workspace does not compile with the overridden variables.
+    #[error("with the values of `runi cluster config list`: {0}")]
+    Overrides(Box<ContentsError>),
+    #[error(transparent)]
+    Mount(#[from] MountError),
+    #[error("the slice has no standard input")]
+    MissingStdin,
+    #[error("cannot {action}: {source}")]
+    Io { action: String, source: io::Error },
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
+impl LaunchError {
+    /// Adds context to an I/O error. `action` continues the word "cannot".
+    pub(crate) fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+        |source| Self::Io {
+            action: action.into(),
+            source,
+        }
+    }
+}
+
+/// Why a commit was not built into an artifact.
+#[derive(Debug, thiserror::Error)]
+pub enum CommitBuildError {
+    #[error(transparent)]
+    Launch(#[from] LaunchError),
+    #[error("the server cannot isolate the build: {0}")]
+    NotIsolated(String),
+    #[error("the build and its tests take longer than {} minutes", .0.as_secs() / 60)]
+    Timeout(Duration),
+    /// `limit` is in bytes.
+    #[error("the build needs more memory than {} MiB", limit >> 20)]
+    OutOfMemory { limit: u64 },
+    #[error("the artifact has more than {} MiB", MAX_MESSAGE >> 20)]
+    ArtifactTooLarge,
+    /// The build failed without any output.
+    #[error("the build has ended with {0}")]
+    Exited(ExitStatus),
+    /// The output of a build with compile errors or failing tests.
+    #[error("{0}")]
+    Failed(String),
+}

@@ -1,0 +1,415 @@
+//! Derives the mounts of a slice: read-only inputs, writable output directories, and state.
+
+use crate::error::MountError;
+use crate::slice::{Mount, SPILLS};
+use runi_api::v1::Run;
+use runi_model::glob::{is_glob, literal_prefix};
+use runi_model::graph::Graph;
+use runi_model::ir::{Pipeline, RecordFormat, scheme};
+use runi_model::name::slug;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::str::FromStr;
+
+/// A host directory that scenarios may use, as given by `--data`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DataDirectory {
+    /// The herd whose scenarios can use it. `None` for all.
+    pub herd: Option<String>,
+    pub path: PathBuf,
+}
+
+impl FromStr for DataDirectory {
+    type Err = io::Error;
+
+    /// Reads `DIR` or `HERD=DIR`.
+    fn from_str(text: &str) -> io::Result<Self> {
+        let (herd, path) = match text.split_once('=') {
+            Some((herd, path)) => (Some(herd.to_owned()), path),
+            None => (None, text),
+        };
+        Ok(Self {
+            herd,
+            path: std::path::absolute(path)?,
+        })
+    }
+}
+
+/// The directories available to a herd, dedicated ones first. Relative paths resolve against the
+/// first.
+pub(crate) fn directories_of<'d>(herd: &str, directories: &'d [DataDirectory]) -> Vec<&'d Path> {
+    let own = directories
+        .iter()
+        .filter(|directory| directory.herd.as_deref() == Some(herd));
+    own.chain(
+        directories
+            .iter()
+            .filter(|directory| directory.herd.is_none()),
+    )
+    .map(|directory| directory.path.as_path())
+    .collect()
+}
+
+/// A scenario's files.
+#[derive(Debug)]
+pub(crate) struct MountPlan {
+    /// Where relative paths start.
+    pub root: PathBuf,
+    pub mounts: Vec<Mount>,
+    /// For an erasure: the readers in other herds whose state is not on this agent.
+    pub untold: Vec<String>,
+    /// The input paths, including missing ones.
+    pub inputs: Vec<PathBuf>,
+}
+
+impl MountPlan {
+    /// Creates the directories to which the scenario writes.
+    ///
+    /// Says what the operator has to do if the agent has no directory for the scenario.
+    pub(crate) fn of(
+        pipeline: &Pipeline,
+        run: &Run,
+        outputs: &str,
+        directories: &[DataDirectory],
+    ) -> Result<Self, MountError> {
+        let herd = run.herd.as_str();
+        let allowed = directories_of(herd, directories);
+
+        let Some(root) = allowed.first() else {
+            return Err(MountError::NoDataDirectory(run.herd.clone()));
+        };
+        // By the path in the slice.
+        let mut found: BTreeMap<PathBuf, Mount> = BTreeMap::new();
+        let mut inputs = Vec::new();
+        let mut add = |path: &Path, writable: bool| -> Result<(), MountError> {
+            let target =
+                normal(&root.join(path)).ok_or_else(|| MountError::PathEscapes(path.to_owned()))?;
+            let Some(base) = allowed.iter().find(|base| target.starts_with(base)) else {
+                return Err(MountError::NotAllowed {
+                    herd: run.herd.clone(),
+                    path: target,
+                });
+            };
+            // Each scenario sees only its own state, which is added below.
+            if target
+                .components()
+                .any(|part| part.as_os_str() == runi_state::DIRECTORY)
+            {
+                return Err(MountError::Reserved(path.to_owned()));
+            }
+            if writable {
+                create(base, &target)?;
+            } else {
+                inputs.push(target.clone());
+                if !target.exists() {
+                    // The run then names the missing file.
+                    return Ok(());
+                }
+            }
+            let path = target.strip_prefix(base).unwrap_or(&target).to_owned();
+            let mount = found.entry(target.clone()).or_insert(Mount {
+                target,
+                base: base.to_path_buf(),
+                path,
+                writable,
+            });
+            mount.writable |= writable;
+            Ok(())
+        };
+        let is_local = |path: &&str| scheme(path).is_none();
+        for (path, format) in pipeline.inputs().filter(|(path, _)| is_local(path)) {
+            // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the journal
+            // is beside the file.
+            let directory = Path::new(path)
+                .ancestors()
+                .nth(2)
+                .filter(|_| format == RecordFormat::Database);
+            add(directory.unwrap_or_else(|| known_part(path)), false)?;
+        }
+        let alerts = pipeline.alerts.iter().map(|alert| alert.target.as_str());
+        let sinks = pipeline
+            .sinks
+            .iter()
+            .map(|sink| sink.location.database_file().unwrap_or(&sink.location.path));
+        for path in sinks.chain(alerts).filter(is_local) {
+            let known = known_part(path);
+            add(
+                if known == Path::new(path) {
+                    known.parent().unwrap_or(Path::new(""))
+                } else {
+                    known
+                },
+                true,
+            )?;
+        }
+        if !outputs.is_empty() && is_local(&outputs) {
+            add(Path::new(outputs), true)?;
+        }
+        // Each scenario has its own state. Otherwise it could read what others have quarantined,
+        // and would complete their unfinished runs.
+        let mut states = vec![state(
+            root,
+            &pipeline.cluster_state(&run.workspace),
+            root,
+            "",
+        )?];
+        // Another directory has the state of other herds, or can get it during the run. An empty
+        // directory covers it.
+        for base in allowed
+            .iter()
+            .filter(|base| *base != root && found.keys().any(|shown| base.starts_with(shown)))
+        {
+            let hidden = base.join(runi_state::DIRECTORY);
+            if std::fs::create_dir(&hidden).is_ok() || hidden.is_dir() {
+                states.push(Mount {
+                    writable: false,
+                    ..state(root, "empty", base, "")?
+                });
+            }
+        }
+        Ok(Self {
+            root: (*root).to_owned(),
+            mounts: found.into_values().chain(states).collect(),
+            untold: Vec::new(),
+            inputs,
+        })
+    }
+
+    /// The mounts for an erasure: the files and the state of every scenario in its herd.
+    pub(crate) fn of_herd(
+        pipelines: &[Pipeline],
+        run: &Run,
+        outputs: &str,
+        directories: &[DataDirectory],
+    ) -> Result<Self, MountError> {
+        let is_own = |pipeline: &Pipeline| pipeline.herd_in(&run.workspace) == run.herd;
+        let (mut root, mut data, mut states) = (PathBuf::new(), BTreeSet::new(), BTreeSet::new());
+        for pipeline in pipelines.iter().filter(|pipeline| is_own(pipeline)) {
+            let (mut places, own) = (
+                Self::of(pipeline, run, outputs, directories)?,
+                pipeline.cluster_state(&run.workspace),
+            );
+            places
+                .mounts
+                .retain(|mount| mount.target != places.root.join(runi_state::DIRECTORY));
+            states.insert(state(&places.root, &own, &places.root, &own)?);
+            data.extend(places.mounts);
+            root = places.root;
+        }
+        // A scenario of another herd must not take a changed file for a new one. Nothing else of
+        // its state is shown.
+        let graph = Graph::new(
+            pipelines
+                .iter()
+                .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
+        );
+        let mut untold = Vec::new();
+        for (at, reader) in pipelines
+            .iter()
+            .enumerate()
+            .filter(|(_, pipeline)| !is_own(pipeline))
+        {
+            let reads = graph
+                .upstream(at)
+                .iter()
+                .filter_map(|writer| pipelines.get(*writer))
+                .any(is_own);
+            if let Some(base) = directories_of(&reader.herd_in(&run.workspace), directories)
+                .first()
+                .filter(|_| reads)
+            {
+                let rewrites = format!(
+                    "{}/{}",
+                    reader.cluster_state(&run.workspace),
+                    runi_state::REWRITES
+                );
+                states.insert(state(base, &rewrites, &root, &rewrites)?);
+            } else if reads {
+                untold.push(reader.slug.clone());
+            }
+        }
+        states.insert(state(
+            &root,
+            &directory_of(run, "erasures", &run.herd),
+            &root,
+            "",
+        )?);
+        // One scenario reads what another one writes. A file cannot be replaced while it has a
+        // mount of its own.
+        let written: BTreeSet<PathBuf> = data
+            .iter()
+            .filter(|mount| mount.writable)
+            .map(|mount| mount.target.clone())
+            .collect();
+        let is_shown = |mount: &Mount| {
+            mount
+                .target
+                .ancestors()
+                .skip(usize::from(mount.writable))
+                .any(|path| written.contains(path))
+        };
+        data.retain(|mount| mount.target.ends_with(runi_state::DIRECTORY) || !is_shown(mount));
+        Ok(Self {
+            root,
+            mounts: data.into_iter().chain(states).collect(),
+            untold,
+            inputs: Vec::new(),
+        })
+    }
+}
+
+/// Creates the directory `path` in the `.runi` of `base`, and shows it as `target` in the `.runi`
+/// of `root`.
+fn state(base: &Path, path: &str, root: &Path, target: &str) -> Result<Mount, MountError> {
+    let path = Path::new(runi_state::DIRECTORY).join(path);
+    create(base, &base.join(&path))?;
+    let target = root
+        .join(runi_state::DIRECTORY)
+        .join(target)
+        .components()
+        .collect();
+    Ok(Mount {
+        target,
+        base: base.to_owned(),
+        path,
+        writable: true,
+    })
+}
+
+/// Creates the directory for the temporary files of steps. They have no names, so it always looks
+/// empty.
+pub(crate) fn spills(run: &Run, directories: &[DataDirectory]) -> Result<Mount, MountError> {
+    let root = directories_of(&run.herd, directories).into_iter().next();
+    let root = root.ok_or_else(|| MountError::NoDataDirectory(run.herd.clone()))?;
+    Ok(Mount {
+        target: SPILLS.into(),
+        ..state(root, &directory_of(run, "steps", &run.scenario), root, "")?
+    })
+}
+
+/// A directory in `.runi` that belongs to one scenario or herd.
+fn directory_of(run: &Run, purpose: &str, owner: &str) -> String {
+    format!(
+        "{purpose}/{}/{}/{owner}",
+        slug(&run.workspace),
+        slug(&run.environment)
+    )
+}
+
+/// Creates a directory below `base`. Links must not lead elsewhere.
+fn create(base: &Path, target: &Path) -> Result<(), MountError> {
+    let refused = |source| MountError::Create {
+        path: target.to_owned(),
+        source,
+    };
+    let existing = target
+        .ancestors()
+        .find(|ancestor| ancestor.exists())
+        .unwrap_or(base);
+    if !existing
+        .canonicalize()
+        .map_err(refused)?
+        .starts_with(base.canonicalize().map_err(refused)?)
+    {
+        return Err(MountError::SymlinkEscapes(existing.to_owned()));
+    }
+    std::fs::create_dir_all(target).map_err(refused)
+}
+
+/// The directories of a path before the first one that follows from a pattern or a variable, such
+/// as `data` for `data/${day}/*.csv`. The whole path if it has neither.
+fn known_part(path: &str) -> &Path {
+    let literal = path.split_once("${").map_or(path, |(before, _)| before);
+    let literal = if is_glob(literal) {
+        literal_prefix(literal)
+    } else {
+        literal
+    };
+    Path::new(if literal == path {
+        path
+    } else {
+        literal
+            .rsplit_once('/')
+            .map_or("", |(directory, _)| directory)
+    })
+}
+
+/// Removes `.` and `..`. `None` if the path leaves the root of the system.
+fn normal(path: &Path) -> Option<PathBuf> {
+    let mut normal = PathBuf::new();
+    for part in path.components() {
+        match part {
+            Component::CurDir => {}
+            Component::ParentDir => {
+                if !normal.pop() {
+                    return None;
+                }
+            }
+            part => normal.push(part),
+        }
+    }
+    Some(normal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runi_model::ir::Origin;
+
+    #[test]
+    fn a_scenario_cannot_read_what_only_its_slice_has() {
+        let directory = tempfile::tempdir().unwrap();
+        let (own, common) = (
+            directory.path().join("own"),
+            directory.path().join("common"),
+        );
+        let data =
+            [(Some(String::new()), &own), (None, &common)].map(|(herd, path)| DataDirectory {
+                herd,
+                path: path.clone(),
+            });
+        data.iter()
+            .for_each(|data| std::fs::create_dir(&data.path).unwrap());
+        let read = |path: &str| {
+            let source = serde_json::json!({ "source": { "location": { "path": path, "format": { "type": "parquet" } }, "contract": null } });
+            let node = serde_json::json!({
+                "id": 0, "name": "a", "schema": [], "kind": source, "contract": null, "sensitive": [], "origin": Origin::default(),
+            });
+            let nodes = vec![serde_json::from_value(node).unwrap()];
+            let pipeline = Pipeline {
+                nodes,
+                ..Pipeline::new("a", Origin::default(), "dev")
+            };
+            MountPlan::of(&pipeline, &Run::default(), "", &data).map(|places| places.mounts)
+        };
+        assert_eq!(read("data/missing.csv").unwrap().len(), 1);
+        let cover = Mount {
+            target: common.join(".runi"),
+            base: own,
+            path: ".runi/empty".into(),
+            writable: false,
+        };
+        assert!(read("../common/*/*.jsonl").unwrap().contains(&cover));
+        for hidden in ["/run/token", "/state/runi/key", "../../run/token"] {
+            assert!(
+                read(hidden).unwrap_err().to_string().contains("cannot use"),
+                "{hidden}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_known_directories_are_shown() {
+        for (path, known) in [
+            ("data/a.csv", "data/a.csv"),
+            ("data/*.csv", "data"),
+            ("data/${day}/a.csv", "data"),
+            ("data/day-${day}.csv", "data"),
+            ("*.csv", ""),
+            ("out/2026/${day}/*.csv", "out/2026"),
+        ] {
+            assert_eq!(known_part(path), Path::new(known), "{path}");
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Classifies how a run ended. The exit code is not enough: an OOM kill looks like any other
+//! SIGKILL.
+
+use crate::cgroups::SliceCgroups;
+use crate::slice::{NOT_ISOLATED, SIGNALLED};
+use runi_api::v1::run::State;
+use runi_api::v1::{JobOutput, QuarantinedRow, SliceUsage};
+use runi_model::diagnostics::kafka::BROKERS_UNREACHABLE;
+use runi_model::diagnostics::run::{OUT_OF_MEMORY, SLICE_LOST};
+use runi_model::record::RunRecord;
+use runi_telemetry::Cause;
+use serde::Deserialize;
+use serde_json::Value;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+/// The maximum size of a record that the cluster stores, in bytes.
+pub(crate) const MAX_RECORD: usize = 1 << 20;
+/// The exit code for errors in the workspace or its data.
+const PROBLEMS: i32 = 1;
+/// The exit code after a graceful shutdown on a signal.
+const INTERRUPTED: i32 = 130;
+
+/// How a run has ended.
+#[derive(Default)]
+pub(crate) struct AttemptOutcome {
+    pub state: State,
+    pub reason: String,
+    pub cause: Cause,
+    /// What the run has reported, even if it is too large for the cluster.
+    pub reported: Option<RunRecord>,
+    pub duration: Duration,
+    /// The resource usage of the main slice.
+    pub usage: Option<SliceUsage>,
+    /// The run record as JSON. Empty if there is none, or if it is too large.
+    pub record: String,
+    pub examples: Vec<QuarantinedRow>,
+    /// Set only for jobs.
+    pub output: Option<JobOutput>,
+    /// Whether the run has failed because the slice of a step had ended.
+    pub has_lost_a_step: bool,
+}
+
+impl AttemptOutcome {
+    pub(crate) fn failed(reason: String) -> Self {
+        Self {
+            state: State::Failed,
+            reason,
+            cause: Cause::Error,
+            ..Self::default()
+        }
+    }
+
+    /// `output` is what the run has reported, and `memory` is its limit in bytes.
+    pub(crate) fn of(
+        status: ExitStatus,
+        output: &str,
+        last_error: &str,
+        was_cancelled: bool,
+        groups: &SliceCgroups,
+        memory: u64,
+    ) -> Self {
+        let output: Value = serde_json::from_str(output).unwrap_or_default();
+        let record = output
+            .pointer("/runs")
+            .and_then(Value::as_array)
+            .and_then(|runs| runs.last());
+        let reported = record.and_then(|record| RunRecord::deserialize(record).ok());
+        let (state, (cause, reason)) = match exit_code(status) {
+            0 => (State::Succeeded, (Cause::Success, String::new())),
+            _ if groups.ran_out_of_memory() => (
+                State::Failed,
+                (
+                    Cause::Memory,
+                    format!(
+                        "it needs more memory than the {} MiB that it may use",
+                        memory >> 20
+                    ),
+                ),
+            ),
+            _ if was_cancelled => (State::Cancelled, (Cause::Cancelled, "cancelled".to_owned())),
+            code => (
+                State::Failed,
+                failure(code, record, reported.as_ref(), last_error, groups),
+            ),
+        };
+        let has_lost_a_step = state == State::Failed
+            && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
+        let record = record
+            .map(Value::to_string)
+            .filter(|record| record.len() <= MAX_RECORD)
+            .unwrap_or_default();
+        Self {
+            state,
+            cause,
+            reported,
+            record,
+            examples: examples(&output),
+            has_lost_a_step,
+            ..Self::failed(reason)
+        }
+    }
+
+    /// Adds a hint for slices with a host allowlist: a Kafka client connects to every advertised
+    /// broker, not only to the bootstrap server.
+    pub(crate) fn without_network(mut self) -> Self {
+        if self
+            .reported
+            .as_ref()
+            .and_then(|record| record.error.as_ref())
+            .is_some_and(|error| error.code == BROKERS_UNREACHABLE.id)
+        {
+            self.reason.push_str("; `network` in `[isolation]` of the herd must list each broker with the address that it advertises");
+        }
+        self
+    }
+}
+
+/// The examples of quarantined rows in what a run has reported.
+fn examples(output: &Value) -> Vec<QuarantinedRow> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let example = |row: &Value| QuarantinedRow {
+        stage: text(&row["stage"]),
+        errors: row["errors"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(text)
+            .collect(),
+        row: row["row"].as_u64().unwrap_or_default(),
+        record: text(&row["record"]),
+    };
+    output["quarantined"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(example)
+        .collect()
+}
+
+/// Normalizes the exit code, regardless of which process in the slice received a signal.
+fn exit_code(status: ExitStatus) -> i32 {
+    #[cfg(unix)]
+    if let Some(signal) = std::os::unix::process::ExitStatusExt::signal(&status) {
+        return SIGNALLED + signal;
+    }
+    status.code().unwrap_or(-1)
+}
+
+fn failure(
+    code: i32,
+    record: Option<&Value>,
+    reported: Option<&RunRecord>,
+    last_error: &str,
+    groups: &SliceCgroups,
+) -> (Cause, String) {
+    if code == INTERRUPTED {
+        return (
+            Cause::Signal,
+            "a signal on its node has asked it to stop (SIGTERM, SIGINT or SIGHUP)".to_owned(),
+        );
+    }
+    if code > SIGNALLED {
+        return (
+            Cause::Signal,
+            format!("the signal {} has killed it", signal_name(code - SIGNALLED)),
+        );
+    }
+    // A run can continue without a thread that was rejected, and then find problems in its data.
+    if let Some(limit) = groups.ran_out_of_threads().filter(|_| code != PROBLEMS) {
+        return (
+            Cause::Threads,
+            format!(
+                "it needs more threads than the {limit} that it may use, or than its node has left"
+            ),
+        );
+    }
+    if code == i32::from(NOT_ISOLATED) {
+        return (
+            Cause::Error,
+            format!("the agent cannot isolate it: {last_error}"),
+        );
+    }
+    let reason = match record
+        .and_then(recorded_failure)
+        .unwrap_or_else(|| last_error.to_owned())
+    {
+        error if error.is_empty() => format!("it ended with the exit code {code}"),
+        error if error.contains("Network is unreachable") => {
+            format!("{error}; the herd has no network, which `network` in `[isolation]` changes")
+        }
+        error => error,
+    };
+    // A command can fail after its run has succeeded.
+    (
+        reported
+            .map(Cause::of)
+            .filter(|cause| *cause != Cause::Success)
+            .unwrap_or(Cause::Error),
+        reason,
+    )
+}
+
+/// The error of a run, such as a timeout, or the first check that does not hold.
+fn recorded_failure(record: &Value) -> Option<String> {
+    if let Some(error) = record.pointer("/error/message").and_then(Value::as_str) {
+        // The options of `runi run` do not help here.
+        let slug = record["slug"].as_str().unwrap_or_default();
+        let trigger = format!("`runi runs trigger {slug} --accept-gaps`");
+        let error = error
+            .replace(&format!("`runi run {slug} --accept-gaps`"), &trigger)
+            .replace("`runi run --accept-gaps`", &trigger);
+        let lack = error
+            .split_once("; increase `--memory`")
+            .filter(|_| record["error"]["code"] == OUT_OF_MEMORY.id);
+        return Some(lack.map_or_else(
+            || error.clone(),
+            |(lack, _)| format!("{lack}; ask for more with `@resources(memory=…)`"),
+        ));
+    }
+    let failed = record
+        .pointer("/verdicts")?
+        .as_array()?
+        .iter()
+        .find(|verdict| verdict["holds"] == false)?;
+    Some(format!(
+        "the check “{}” does not hold: {}",
+        failed["title"].as_str()?,
+        failed["observed"].as_str()?
+    ))
+}
+
+/// For example, `SIGKILL`, or the number of a signal without a name.
+fn signal_name(signal: i32) -> String {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = signal_hook::low_level::signal_name(signal) {
+        return name.to_owned();
+    }
+    signal.to_string()
+}

@@ -1,0 +1,307 @@
+//! User and service accounts, and permission checks.
+
+use super::Auth;
+use super::audit::{only, record};
+use super::caller::Caller;
+use super::rbac::{AccessDenied, HERDS, decide, find_herd};
+use super::tokens::StoredToken;
+use crate::store::table::{Key, Plain, Table};
+use crate::store::{BarnError, Transaction};
+use crate::util::DAY;
+use futures::StreamExt;
+use runi_api::{audience, v1 as api};
+use runi_lang::workspace::Permission;
+use serde::{Deserialize, Serialize};
+use std::time::{Duration, SystemTime};
+use tonic::Status;
+
+pub(crate) const ACCOUNTS: Table<AccountRecord> = Table::new("accounts/");
+pub(crate) const POLICY: Key<String, Plain> = Key::new("policy");
+
+/// The maximum length of a name, in bytes.
+const MAX_NAME: usize = 200;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AccountRecord {
+    pub groups: Vec<String>,
+    pub is_admin: bool,
+    /// The OIDC issuer that the account belongs to. Empty for accounts that an administrator
+    /// created.
+    #[serde(default)]
+    pub provider: String,
+    /// Whether its owner may not log in any more.
+    #[serde(default)]
+    pub is_blocked: bool,
+}
+
+impl AccountRecord {
+    pub(crate) fn described(&self, name: &str) -> api::Account {
+        api::Account {
+            name: name.to_owned(),
+            groups: self.groups.clone(),
+            admin: self.is_admin,
+            provider: self.provider.clone(),
+            blocked: self.is_blocked,
+        }
+    }
+}
+
+impl Auth {
+    /// Creates an account, or adds to an existing one, and returns it with a new token.
+    pub(crate) async fn create_account(
+        &self,
+        name: &str,
+        wanted: AccountRecord,
+        days: u32,
+        signing_key: String,
+        by: &str,
+    ) -> Result<(AccountRecord, String), Status> {
+        let key = ACCOUNTS.key(&name);
+        let known = key.get(&self.barn)?;
+        let (known, revision) =
+            known.map_or((None, 0), |(known, revision)| (Some(known), revision));
+        let account = match known {
+            Some(known) if !known.provider.is_empty() => {
+                let message = format!(
+                    "the account `{name}` belongs to whoever `{}` confirms; choose another name",
+                    known.provider
+                );
+                return Err(Status::failed_precondition(message));
+            }
+            Some(known) => AccountRecord {
+                groups: if wanted.groups.is_empty() {
+                    known.groups
+                } else {
+                    wanted.groups
+                },
+                is_admin: known.is_admin || wanted.is_admin,
+                ..known
+            },
+            None => wanted,
+        };
+        let unchanged = Transaction::default().require(key, revision);
+        let token = self
+            .create_token(unchanged, name, &account, DAY * days, signing_key, by)
+            .await?;
+        let token = token.ok_or_else(|| {
+            Status::failed_precondition(format!(
+                "the account `{name}` was changed at the same time; try again"
+            ))
+        })?;
+        Ok((account, token))
+    }
+
+    /// Stores an account, and returns a new token for it. `None` if the conditions of the
+    /// transaction do not hold.
+    pub(crate) async fn create_token(
+        &self,
+        transaction: Transaction,
+        name: &str,
+        account: &AccountRecord,
+        valid: Duration,
+        signing_key: String,
+        by: &str,
+    ) -> Result<Option<String>, BarnError> {
+        let stored = StoredToken::new(name, signing_key);
+        let (transaction, token) = self.with_token(
+            transaction.try_put(&ACCOUNTS.key(&name), account)?,
+            &stored,
+            SystemTime::now() + valid,
+        )?;
+        let mut action = format!("created the token {} for the account `{name}`", stored.id);
+        if account.is_admin {
+            action.push_str(", an administrator");
+        }
+        if !account.groups.is_empty() {
+            action.push_str(&format!(", in the groups {}", account.groups.join(", ")));
+        }
+        let is_stored = self
+            .barn
+            .commit(record(transaction, by, action)?)
+            .await?
+            .committed;
+        Ok(is_stored.then_some(token))
+    }
+
+    /// The current identity of an account. `None` if it was removed or blocked.
+    pub(crate) fn caller(&self, name: &str) -> Result<Option<Caller>, BarnError> {
+        let account = ACCOUNTS.get(&self.barn, &name)?;
+        let Some((account, _)) = account.filter(|(account, _)| !account.is_blocked) else {
+            return Ok(None);
+        };
+        // A role that names an account does not mean a group with the same name.
+        let mut groups = Vec::new();
+        for group in account.groups {
+            if ACCOUNTS.key(&group).row(&self.barn)?.is_none() {
+                groups.push(group);
+            }
+        }
+        Ok(Some(Caller {
+            name: name.to_owned(),
+            groups,
+            is_admin: account.is_admin,
+            has_all_roles: account.is_admin,
+            ..Caller::default()
+        }))
+    }
+
+    pub(crate) fn accounts(&self) -> Result<Vec<api::Account>, BarnError> {
+        Ok(self
+            .stored_accounts()?
+            .into_iter()
+            .map(|(name, account)| account.described(&name))
+            .collect())
+    }
+
+    fn stored_accounts(&self) -> Result<Vec<(String, AccountRecord)>, BarnError> {
+        let entries = ACCOUNTS.rows(&self.barn)?;
+        entries
+            .iter()
+            .map(|entry| Ok((entry.id().to_owned(), entry.decode()?)))
+            .collect()
+    }
+
+    /// Adds the removal of the matching accounts and their tokens to a transaction.
+    pub(crate) fn without_accounts(
+        &self,
+        mut removal: Transaction,
+        is_removed: impl Fn(&str, &AccountRecord) -> bool,
+    ) -> Result<Transaction, BarnError> {
+        let mut removed = self.stored_accounts()?;
+        removed.retain(|(name, account)| is_removed(name, account));
+        for (name, _) in &removed {
+            removal =
+                (self.account_cleanup)(&self.barn, removal, name)?.remove(ACCOUNTS.key(&name));
+        }
+        self.without_tokens(removal, |token| {
+            removed.iter().any(|(name, _)| *name == token.account)
+        })
+    }
+
+    /// Removes an account. An OIDC account is blocked instead unless `forget` is set, because its
+    /// owner could simply log in again.
+    pub(crate) async fn remove_account(
+        &self,
+        name: &str,
+        forget: bool,
+        by: &str,
+    ) -> Result<Option<api::Account>, BarnError> {
+        let key = ACCOUNTS.key(&name);
+        let Some((account, _)) = key.get(&self.barn)? else {
+            return Ok(None);
+        };
+        let mut removal =
+            self.without_accounts(Transaction::default(), |known, _| known == name)?;
+        if !account.provider.is_empty() && !forget {
+            let blocked = AccountRecord {
+                is_blocked: true,
+                ..account
+            };
+            removal = removal.try_put(&key, &blocked)?;
+            self.barn
+                .commit(record(
+                    removal,
+                    by,
+                    format!("blocked the account `{name}`"),
+                )?)
+                .await?;
+            return Ok(Some(blocked.described(name)));
+        }
+        self.barn
+            .commit(record(
+                removal,
+                by,
+                format!("removed the account `{name}`"),
+            )?)
+            .await?;
+        Ok(Some(account.described(name)))
+    }
+
+    /// The signature policy in `Runi.toml` syntax, with the signing keys of all valid tokens.
+    pub(crate) fn policy_text(&self) -> Result<String, BarnError> {
+        let mut text = POLICY.value(&self.barn)?.unwrap_or_default();
+        let tokens = self
+            .tokens()?
+            .into_iter()
+            .map(|(token, _)| token)
+            .filter(|token| !token.signing_key.is_empty());
+        for (
+            number,
+            StoredToken {
+                account,
+                signing_key,
+                ..
+            },
+        ) in tokens.enumerate()
+        {
+            text.push_str(&format!(
+                "\n[keys.\"account {account} {number}\"]\npublic = \"{signing_key}\"\n"
+            ));
+        }
+        Ok(text)
+    }
+
+    /// Evaluates RBAC without auditing. A grant comes with its explanation.
+    pub(crate) fn decide(
+        &self,
+        caller: &Caller,
+        permission: Permission,
+        herd: &str,
+    ) -> Result<Result<String, AccessDenied>, BarnError> {
+        let declared = find_herd(&self.barn, herd)?;
+        Ok(decide(
+            caller,
+            permission,
+            herd,
+            declared.as_ref().map(|stored| &stored.herd),
+        ))
+    }
+
+    /// Whether a caller may see the runs of any herd, as it has to for a plan.
+    pub(crate) fn has_any_role(&self, caller: &Caller) -> Result<bool, BarnError> {
+        let herds = HERDS.values(&self.barn)?;
+        let needs_none = caller.has_all_roles
+            && caller
+                .scope
+                .as_ref()
+                .is_none_or(|scope| Permission::ReadRuns.follows_from(&scope.can));
+        Ok(needs_none
+            || herds.iter().any(|stored| {
+                decide(
+                    caller,
+                    Permission::ReadRuns,
+                    &stored.herd.name,
+                    Some(&stored.herd),
+                )
+                .is_ok()
+            }))
+    }
+
+    /// Enforces a permission in a herd, and audits a denial.
+    pub(crate) async fn require(
+        &self,
+        caller: &Caller,
+        permission: Permission,
+        herd: &str,
+    ) -> Result<(), Status> {
+        match self.decide(caller, permission, herd)? {
+            Ok(_) => Ok(()),
+            Err(reason) => Err(self
+                .deny_for(
+                    only(herd),
+                    &caller.name,
+                    &format!("{} in the herd `{herd}`", permission.phrase()),
+                    reason,
+                )
+                .await),
+        }
+    }
+}
+
+pub(crate) fn is_name(text: &str) -> bool {
+    !text.is_empty()
+        && text.len() <= MAX_NAME
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_.@/:+".contains(c))
+}

@@ -1,0 +1,210 @@
+//! The hash-chained audit log of changes and denials. Each record is committed with the change that
+//! it describes, and is visible to the herds that it concerns.
+
+use super::Auth;
+use crate::store::table::{Plain, Table, to_json};
+use crate::store::{AUDIT, BarnError, Transaction, audit_hash};
+use runi_api::v1::{AuditRecord, AuditReport};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::{Duration, Instant, SystemTime};
+use tonic::Status;
+
+/// Each value is a 32-byte chain hash, followed by the record as JSON.
+const AUDIT_LOG: Table<Vec<u8>, Plain> = Table::new(AUDIT);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct AuditEntry {
+    time: SystemTime,
+    who: String,
+    action: String,
+    /// `None` if it was allowed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refused: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    herds: AuditReaders,
+}
+
+/// The herds that may read a record, each with an optional redacted version of the action.
+pub(crate) type AuditReaders = BTreeMap<String, Option<String>>;
+
+/// For a record that is about one herd.
+pub(crate) fn only(herd: &str) -> AuditReaders {
+    AuditReaders::from([(herd.to_owned(), None)])
+}
+
+impl AuditEntry {
+    fn new(who: &str, action: &str, refused: Option<&str>, herds: AuditReaders) -> Self {
+        let herds = herds
+            .iter()
+            .map(|(herd, action)| (line(herd), action.as_deref().map(line)))
+            .collect();
+        Self {
+            time: SystemTime::now(),
+            who: line(who),
+            action: line(action),
+            refused: refused.map(line),
+            herds,
+        }
+    }
+
+    /// What a herd reads, or an administrator without one. `None` if the record is not about the
+    /// herd.
+    fn read_by(mut self, herd: Option<&str>) -> Option<AuditRecord> {
+        let own = match herd {
+            Some(herd) => self.herds.remove(herd)?,
+            None => None,
+        };
+        let (action, refused) = (own.unwrap_or(self.action), self.refused.unwrap_or_default());
+        Some(AuditRecord {
+            time: Some(self.time.into()),
+            who: self.who,
+            action,
+            refused,
+        })
+    }
+}
+
+/// The maximum length of a text in a record, in characters.
+const MAX_TEXT: usize = 1000;
+
+/// Sanitizes caller-supplied text against log injection and unbounded size.
+fn line(text: &str) -> String {
+    text.chars()
+        .filter(|c| !c.is_control())
+        .take(MAX_TEXT)
+        .collect()
+}
+
+/// How many records are read at once.
+const PAGE: usize = 1000;
+/// The per-caller limit on denials and scoped tokens in the log, so that an unprivileged caller
+/// cannot fill the disks.
+pub(crate) const MAX_RECORDS_PER_MINUTE: u32 = 100;
+
+/// Adds a record to the transaction that makes the change. `action` is a phrase such as ``started
+/// `clean` ``.
+pub(crate) fn record(
+    transaction: Transaction,
+    who: &str,
+    action: impl Into<String>,
+) -> Result<Transaction, BarnError> {
+    record_for(AuditReaders::new(), transaction, who, action)
+}
+
+/// Like [`record`], and makes the record visible to `herds`.
+pub(crate) fn record_for(
+    herds: AuditReaders,
+    transaction: Transaction,
+    who: &str,
+    action: impl Into<String>,
+) -> Result<Transaction, BarnError> {
+    Ok(transaction.audited(to_json(&AuditEntry::new(who, &action.into(), None, herds))?))
+}
+
+impl Auth {
+    /// Counts a rate-limited record and returns the remaining quota for this minute, or `None` if
+    /// it is exceeded.
+    pub(crate) fn count_record(&self, name: &str) -> Option<u32> {
+        let mut counts = runi_model::lock(&self.audit_counts);
+        if counts.0.elapsed() > Duration::from_secs(60) {
+            *counts = (Instant::now(), BTreeMap::new());
+        }
+        let count = counts.1.entry(name.to_owned()).or_default();
+        *count += 1;
+        MAX_RECORDS_PER_MINUTE.checked_sub(*count)
+    }
+
+    /// Audits a denial and returns the error for the caller.
+    pub(crate) async fn deny(&self, who: &str, action: &str, reason: impl Into<String>) -> Status {
+        self.deny_for(AuditReaders::new(), who, action, reason)
+            .await
+    }
+
+    /// Like [`Self::deny`], and makes the record visible to `herds`.
+    pub(crate) async fn deny_for(
+        &self,
+        herds: AuditReaders,
+        who: &str,
+        action: &str,
+        reason: impl Into<String>,
+    ) -> Status {
+        let reason = reason.into();
+        if let Some(left) = self.count_record(who) {
+            let stored = if left == 0 {
+                format!("further refusals in this minute are not stored; {reason}")
+            } else {
+                reason.clone()
+            };
+            let written = match to_json(&AuditEntry::new(who, action, Some(&stored), herds)) {
+                Ok(stored) => self
+                    .barn
+                    .commit(Transaction::default().audited(stored))
+                    .await
+                    .map(drop),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = written {
+                return error.into();
+            }
+        }
+        Status::permission_denied(reason)
+    }
+
+    /// Verifies the whole hash chain and returns the newest records that match the filters.
+    pub(crate) fn audit_report(
+        &self,
+        herd: Option<&str>,
+        limit: usize,
+        period: Option<&Range<SystemTime>>,
+    ) -> Result<AuditReport, BarnError> {
+        let (total, newest) = self.barn.audited()?;
+        let (mut last, mut records, mut damaged, mut number, mut after) =
+            ([0; 32], VecDeque::new(), 0, 0, String::new());
+        loop {
+            let entries = AUDIT_LOG.rows_after(&self.barn, &after, PAGE)?;
+            // Records that were added in the meantime are left to the next report.
+            for entry in entries
+                .iter()
+                .take(usize::try_from(total - number).unwrap_or(usize::MAX))
+            {
+                let Some((hash, text)) = entry.bytes.split_first_chunk::<32>() else {
+                    continue;
+                };
+                number += 1;
+                if audit_hash(&last, text).as_bytes() != hash
+                    || entry.id() != format!("{number:020}")
+                {
+                    damaged += 1;
+                }
+                last = *hash;
+                // Nobody knows in advance where the newest records of a herd are.
+                if herd.is_some() || period.is_some() || total.saturating_sub(number) < limit as u64
+                {
+                    let stored: AuditEntry =
+                        serde_json::from_slice(text).map_err(std::io::Error::other)?;
+                    if period.is_none_or(|period| period.contains(&stored.time)) {
+                        records.extend(stored.read_by(herd));
+                    }
+                    if records.len() > limit {
+                        records.pop_front();
+                    }
+                }
+            }
+            match entries.last() {
+                Some(last) if entries.len() == PAGE => last.id().clone_into(&mut after),
+                _ => break,
+            }
+        }
+        // The log was truncated.
+        if number < total || last != newest {
+            damaged += 1;
+        }
+        Ok(AuditReport {
+            records: records.into(),
+            damaged,
+            last_hash: blake3::Hash::from(last).to_hex().to_string(),
+        })
+    }
+}

@@ -1,0 +1,205 @@
+//! Exchanges OIDC ID tokens for cluster tokens.
+
+use super::Auth;
+use super::accounts::{ACCOUNTS, AccountRecord};
+use super::audit::record;
+use super::oidc::{self, IdTokenError, OidcEndpoints, VerifiedIdentity};
+use crate::store::table::{Key, Protobuf, Table};
+use crate::store::{BarnError, Transaction};
+use crate::util::blocking;
+use jsonwebtoken::jwk::JwkSet;
+use prost::Message;
+use runi_api::{audience, v1 as api};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use tonic::Status;
+
+const PROVIDERS: Table<api::Provider, Protobuf> = Table::new("providers/");
+
+/// The lifetime of a token issued at login.
+const LOGIN_TTL: Duration = Duration::from_secs(3600);
+/// How long a provider's JWKS is cached.
+const JWKS_TTL: Duration = Duration::from_secs(300);
+/// The minimum time between refreshes that an unknown key id triggers.
+const JWKS_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The cached JWKS and its fetch time, by issuer. `None` after an error.
+pub(crate) type ProviderKeys = Mutex<BTreeMap<String, (Instant, Option<JwkSet>)>>;
+
+fn key(issuer: &str) -> Key<api::Provider, Protobuf> {
+    PROVIDERS.key(&issuer)
+}
+
+impl Auth {
+    pub(crate) fn providers(&self) -> Result<Vec<api::Provider>, BarnError> {
+        PROVIDERS.values(&self.barn)
+    }
+
+    fn provider(&self, issuer: &str) -> Result<Option<api::Provider>, BarnError> {
+        key(issuer).value(&self.barn)
+    }
+
+    /// Trusts a provider after its discovery document has been validated.
+    pub(crate) async fn trust_provider(
+        &self,
+        provider: &api::Provider,
+        by: &str,
+    ) -> Result<(), Status> {
+        let issuer = provider.issuer.clone();
+        blocking(move || {
+            OidcEndpoints::of(&issuer)
+                .map_err(|error| Status::failed_precondition(error.to_string()))
+        })
+        .await?;
+        // Existing logins may not satisfy the new rules.
+        let transaction = self.without_accounts(Transaction::default(), |_, account| {
+            account.provider == provider.issuer && !account.is_blocked
+        });
+        let transaction = transaction?.put(&key(&provider.issuer), &provider);
+        let action = format!("trusts the identity provider `{}`", provider.issuer);
+        self.barn.commit(record(transaction, by, action)?).await?;
+        self.remove_late_logins(&provider.issuer)
+            .await
+            .map_err(Status::from)
+    }
+
+    pub(crate) async fn remove_provider(
+        &self,
+        issuer: &str,
+        by: &str,
+    ) -> Result<Option<api::Provider>, BarnError> {
+        let Some(provider) = self.provider(issuer)? else {
+            return Ok(None);
+        };
+        let removal = self
+            .without_accounts(Transaction::default().remove(key(issuer)), |_, account| {
+                account.provider == issuer && !account.is_blocked
+            })?;
+        self.barn
+            .commit(record(
+                removal,
+                by,
+                format!("does not trust the identity provider `{issuer}` any more"),
+            )?)
+            .await?;
+        self.remove_late_logins(issuer).await?;
+        Ok(Some(provider))
+    }
+
+    /// Removes accounts that have logged in while the provider was changed. No login that has seen
+    /// the old rules succeeds after the change.
+    async fn remove_late_logins(&self, issuer: &str) -> Result<(), BarnError> {
+        let removal = self.without_accounts(Transaction::default(), |_, account| {
+            account.provider == issuer && !account.is_blocked
+        })?;
+        if !removal.is_empty() {
+            self.barn.commit(removal).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns a provider's JWKS. Fetches are serialized, and failures are cached briefly.
+    async fn keys(&self, issuer: &str, token: &str) -> Result<JwkSet, IdTokenError> {
+        let mut known = self.provider_keys.lock().await;
+        let is_known = |(since, keys): &&(Instant, Option<JwkSet>)| {
+            let has_key = keys
+                .as_ref()
+                .is_some_and(|keys| oidc::key(token, keys).is_some());
+            since.elapsed() < if has_key { JWKS_TTL } else { JWKS_RETRY_DELAY }
+        };
+        let keys = match known.get(issuer).filter(is_known) {
+            Some((_, keys)) => keys.clone(),
+            None => {
+                // If the caller does not wait for the response, others must not ask again at once.
+                let old = known.get(issuer).and_then(|(_, keys)| keys.clone());
+                known.insert(issuer.to_owned(), (Instant::now(), old.clone()));
+                let asked = issuer.to_owned();
+                let response =
+                    tokio::task::spawn_blocking(move || OidcEndpoints::of(&asked)?.keys()).await;
+                // The caller is unauthenticated, so network errors are only logged.
+                let keys = match response {
+                    Ok(Ok(keys)) => Some(keys),
+                    failure => {
+                        tracing::warn!(?failure, "cannot fetch the keys of an identity provider");
+                        old
+                    }
+                };
+                known.insert(issuer.to_owned(), (Instant::now(), keys.clone()));
+                keys
+            }
+        };
+        keys.ok_or(IdTokenError::KeysUnavailable)
+    }
+
+    /// Verifies an ID token against its provider's keys.
+    async fn confirm(
+        &self,
+        token: &str,
+        provider: &api::Provider,
+    ) -> Result<VerifiedIdentity, IdTokenError> {
+        let keys = self.keys(&provider.issuer, token).await?;
+        let key = oidc::key(token, &keys).ok_or(IdTokenError::UnknownKey)?;
+        oidc::confirm(token, key, provider, &audience(self.identity.authority()))
+    }
+
+    /// Returns a token for the owner of an ID token.
+    pub(crate) async fn log_in(
+        &self,
+        request: api::LogInRequest,
+    ) -> Result<api::NewAccount, Status> {
+        let refused = |reason: IdTokenError| {
+            Status::permission_denied(format!("the identity is not accepted: {reason}"))
+        };
+        let issuer = oidc::issuer(&request.id_token).map_err(refused)?;
+        let stored = key(&issuer).row(&self.barn)?;
+        let stored =
+            stored.ok_or_else(|| refused(IdTokenError::UntrustedIssuer(issuer.clone())))?;
+        let provider = stored.decode()?;
+        let VerifiedIdentity { name, groups } = self
+            .confirm(&request.id_token, &provider)
+            .await
+            .map_err(refused)?;
+        let account_key = ACCOUNTS.key(&name);
+        let known = account_key.get(&self.barn)?;
+        let (known, revision) =
+            known.map_or((None, 0), |(known, revision)| (Some(known), revision));
+        if known.as_ref().is_some_and(|known| known.provider != issuer) {
+            return Err(Status::permission_denied(format!(
+                "the account `{name}` exists already, and does not belong to `{issuer}`"
+            )));
+        }
+        if known.is_some_and(|known| known.is_blocked) {
+            return Err(Status::permission_denied(format!(
+                "an administrator has blocked the account `{name}`"
+            )));
+        }
+        let account = AccountRecord {
+            groups,
+            is_admin: false,
+            provider: issuer.clone(),
+            is_blocked: false,
+        };
+        // An administrator may have changed something in the meantime.
+        let unchanged = Transaction::default()
+            .require(key(&issuer), stored.revision)
+            .require(&account_key, revision);
+        let token = self
+            .create_token(
+                unchanged,
+                &name,
+                &account,
+                LOGIN_TTL,
+                request.signing_key,
+                &name,
+            )
+            .await?;
+        let token = token.ok_or_else(|| {
+            Status::aborted(format!("`{name}` was changed at the same time; try again"))
+        })?;
+        Ok(api::NewAccount {
+            account: Some(account.described(&name)),
+            token,
+        })
+    }
+}

@@ -1,0 +1,330 @@
+//! [OIDC discovery](https://openid.net/specs/openid-connect-discovery-1_0.html) and
+//! [ID token validation](https://openid.net/specs/openid-connect-core-1_0.html#IDTokenValidation).
+
+use super::accounts::is_name;
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::jwk::{Jwk, JwkSet};
+use jsonwebtoken::{
+    Algorithm, DecodingKey, Validation, decode, decode_header, get_current_timestamp,
+};
+use runi_api::v1::Provider;
+use runi_lang::workspace::manifest::Identity;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use std::fmt::Display;
+use std::time::Duration;
+use url::{Host, Url};
+
+/// How long a provider may take to respond.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// The maximum size of its documents, in bytes.
+const MAX_DOCUMENT: u64 = 1 << 20;
+/// The maximum length of a token, in bytes.
+const MAX_TOKEN: usize = 64 << 10;
+/// The maximum age of a token, in seconds.
+const MAX_AGE: u64 = 600;
+/// How many groups of a token count.
+const MAX_GROUPS: usize = 500;
+/// Only asymmetric algorithms are accepted.
+const ALGORITHMS: [Algorithm; 9] = [
+    Algorithm::RS256,
+    Algorithm::RS384,
+    Algorithm::RS512,
+    Algorithm::PS256,
+    Algorithm::PS384,
+    Algorithm::PS512,
+    Algorithm::ES256,
+    Algorithm::ES384,
+    Algorithm::EdDSA,
+];
+
+/// Why the metadata of an OIDC provider cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DiscoveryError {
+    #[error("`{url}` cannot be read: {reason}")]
+    Fetch { url: String, reason: String },
+    #[error("`{expected}` calls itself `{found}`; use this address")]
+    IssuerMismatch { expected: String, found: String },
+    #[error("`{issuer}` names `{endpoint}`, which does not begin with `https://`")]
+    InsecureEndpoint { issuer: String, endpoint: String },
+}
+
+/// Why an ID token is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IdTokenError {
+    #[error("it is not a JSON Web Token that a provider signs: {0}")]
+    Malformed(String),
+    #[error("the cluster does not trust `{0}`")]
+    UntrustedIssuer(String),
+    #[error("the cluster cannot read the keys of the provider")]
+    KeysUnavailable,
+    #[error("the provider has no key with which it could have been signed")]
+    UnknownKey,
+    #[error("its algorithm `{0:?}` is not accepted")]
+    Algorithm(Algorithm),
+    #[error(transparent)]
+    Validation(#[from] jsonwebtoken::errors::Error),
+    #[error("another program has asked for it")]
+    OtherClient,
+    #[error("it is for another cluster")]
+    OtherCluster,
+    #[error("it is too old")]
+    TooOld,
+    #[error("its claim `{claim}` is `{found}`, but must be `{expected}`")]
+    ClaimMismatch {
+        claim: String,
+        found: String,
+        expected: String,
+    },
+    #[error(
+        "the provider has not verified the email address; `--name-claim` chooses another claim for the name"
+    )]
+    UnverifiedEmail,
+    #[error("it has no claim `{0}`; `--name-claim` chooses another one for the name")]
+    MissingName(String),
+    #[error(
+        "the name has characters that accounts cannot have; `--name-claim` chooses another claim for the name"
+    )]
+    InvalidName,
+}
+
+/// The discovery document of an OIDC provider.
+#[derive(Debug, Clone, Deserialize)]
+pub struct OidcEndpoints {
+    issuer: String,
+    jwks_uri: String,
+    /// The endpoint for the authorization code flow.
+    pub authorization_endpoint: Option<String>,
+    /// The endpoint that issues tokens.
+    pub token_endpoint: Option<String>,
+    /// The endpoint for the device flow (RFC 8628), if supported.
+    pub device_authorization_endpoint: Option<String>,
+    scopes_supported: Option<Vec<String>>,
+}
+
+impl OidcEndpoints {
+    /// Fetches and validates the discovery document of `issuer`. Blocks the thread.
+    ///
+    /// # Errors
+    /// When the document cannot be fetched, names another issuer, or lists an insecure endpoint.
+    pub fn of(issuer: &str) -> Result<Self, DiscoveryError> {
+        let endpoints: Self = document(&format!(
+            "{}/.well-known/openid-configuration",
+            issuer.trim_end_matches('/')
+        ))?;
+        if endpoints.issuer != issuer {
+            return Err(DiscoveryError::IssuerMismatch {
+                expected: issuer.to_owned(),
+                found: endpoints.issuer,
+            });
+        }
+        let own = [
+            &endpoints.authorization_endpoint,
+            &endpoints.token_endpoint,
+            &endpoints.device_authorization_endpoint,
+        ];
+        if let Some(address) = own
+            .into_iter()
+            .flatten()
+            .find(|address| !is_secure(address))
+        {
+            return Err(DiscoveryError::InsecureEndpoint {
+                issuer: issuer.to_owned(),
+                endpoint: address.clone(),
+            });
+        }
+        Ok(endpoints)
+    }
+
+    /// Whether it knows a scope. If it lists none, it may know all.
+    #[must_use]
+    pub fn has_scope(&self, name: &str) -> bool {
+        self.scopes_supported
+            .as_ref()
+            .is_none_or(|scopes| scopes.iter().any(|scope| scope == name))
+    }
+
+    pub(crate) fn keys(&self) -> Result<JwkSet, DiscoveryError> {
+        document(&self.jwks_uri)
+    }
+}
+
+/// The HTTP client for identity providers.
+#[must_use]
+pub fn http() -> ureq::Agent {
+    runi_http::ClientBuilder::default()
+        .timeout(TIMEOUT)
+        .blocking()
+}
+
+fn document<T: DeserializeOwned>(address: &str) -> Result<T, DiscoveryError> {
+    let failed = |reason: String| DiscoveryError::Fetch {
+        url: address.to_owned(),
+        reason,
+    };
+    if !is_secure(address) {
+        return Err(failed("the address must begin with `https://`".to_owned()));
+    }
+    let mut response = http()
+        .get(address)
+        .call()
+        .map_err(|error| failed(error.to_string()))?;
+    if !response.status().is_success() {
+        return Err(failed(format!("the answer is {}", response.status())));
+    }
+    let text = response
+        .body_mut()
+        .with_config()
+        .limit(MAX_DOCUMENT)
+        .read_to_string()
+        .map_err(|error| failed(error.to_string()))?;
+    serde_json::from_str(&text).map_err(|error| failed(error.to_string()))
+}
+
+/// Whether a URL uses HTTPS, or HTTP on a loopback host.
+pub(crate) fn is_secure(address: &str) -> bool {
+    let Ok(url) = Url::parse(address) else {
+        return false;
+    };
+    let is_local = match url.host() {
+        Some(Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(Host::Ipv6(ip)) => ip.is_loopback(),
+        Some(Host::Domain(name)) => name == "localhost",
+        None => false,
+    };
+    url.scheme() == "https" || url.scheme() == "http" && is_local
+}
+
+/// The unverified `iss` claim of a token.
+pub(crate) fn issuer(token: &str) -> Result<String, IdTokenError> {
+    #[derive(Deserialize)]
+    struct Issued {
+        iss: String,
+    }
+    let invalid = |error: &dyn Display| IdTokenError::Malformed(error.to_string());
+    if token.len() > MAX_TOKEN {
+        return Err(invalid(&"it is too long"));
+    }
+    decode_header(token).map_err(|error| invalid(&error))?;
+    insecure_decode_claims::<Issued>(token)
+        .map(|issued| issued.iss)
+        .map_err(|error| invalid(&error))
+}
+
+/// The key that matches the token's `kid`, or the only key if it has none.
+pub(crate) fn key<'k>(token: &str, keys: &'k JwkSet) -> Option<&'k Jwk> {
+    match decode_header(token).ok()?.kid {
+        Some(name) => keys.find(&name),
+        None => keys.keys.first().filter(|_| keys.keys.len() == 1),
+    }
+}
+
+/// The account name and groups from a verified ID token.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct VerifiedIdentity {
+    pub name: String,
+    pub groups: Vec<String>,
+}
+
+/// Verifies a token, or explains why it is rejected. `audience` is that of this cluster.
+pub(crate) fn confirm(
+    token: &str,
+    key: &Jwk,
+    provider: &Provider,
+    audience: &str,
+) -> Result<VerifiedIdentity, IdTokenError> {
+    let algorithm = decode_header(token)?.alg;
+    if !ALGORITHMS.contains(&algorithm) {
+        return Err(IdTokenError::Algorithm(algorithm));
+    }
+    let mut validation = Validation::new(algorithm);
+    validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
+    validation.set_issuer(&[&provider.issuer]);
+    validation.set_audience(&[&provider.audience]);
+    validation.validate_nbf = true;
+    let key = DecodingKey::from_jwk(key)?;
+    let claims = decode::<Map<String, Value>>(token, &key, &validation)?.claims;
+    let text = |name: &str| match claims.get(name) {
+        Some(Value::String(text)) => text.clone(),
+        Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
+        _ => String::new(),
+    };
+    // Reject tokens that were issued to another client or cluster and replayed here.
+    let is_for_several = claims["aud"]
+        .as_array()
+        .is_some_and(|audiences| audiences.len() > 1);
+    if (is_for_several || claims.contains_key("azp")) && text("azp") != provider.audience {
+        return Err(IdTokenError::OtherClient);
+    }
+    if claims.contains_key("nonce") && text("nonce") != audience {
+        return Err(IdTokenError::OtherCluster);
+    }
+    // An old one could bring back groups that its owner has lost.
+    let age = claims
+        .get("iat")
+        .and_then(Value::as_u64)
+        .map(|issued| get_current_timestamp().saturating_sub(issued));
+    if age.is_none_or(|age| age > MAX_AGE) {
+        return Err(IdTokenError::TooOld);
+    }
+    for (claim, wanted) in &provider.require {
+        let found = text(claim);
+        let is_met = wanted
+            .strip_suffix('*')
+            .map_or(found == *wanted, |start| found.starts_with(start));
+        if !is_met {
+            return Err(IdTokenError::ClaimMismatch {
+                claim: claim.clone(),
+                found,
+                expected: wanted.clone(),
+            });
+        }
+    }
+    let name_claim = or(
+        &provider.name_claim,
+        if provider.issuer == Identity::GITHUB {
+            "repository"
+        } else {
+            "email"
+        },
+    );
+    if name_claim == "email" && text("email_verified") != "true" {
+        return Err(IdTokenError::UnverifiedEmail);
+    }
+    let mut name = text(name_claim);
+    if name.is_empty() {
+        return Err(IdTokenError::MissingName(name_claim.to_owned()));
+    }
+    // Groups and the accounts of administrators have such names, too.
+    if !name.contains(['@', '/', ':']) {
+        let host = Url::parse(&provider.issuer)
+            .ok()
+            .and_then(|issuer| issuer.host_str().map(str::to_owned));
+        name = format!("{name}@{}", host.unwrap_or_default());
+    }
+    if !is_name(&name) {
+        return Err(IdTokenError::InvalidName);
+    }
+    let claimed = match claims.get(or(&provider.groups_claim, "groups")) {
+        Some(Value::Array(groups)) => groups
+            .iter()
+            .filter_map(|group| Some(group.as_str()?.to_owned()))
+            .collect::<Vec<_>>(),
+        Some(Value::String(group)) => vec![group.clone()],
+        _ => Vec::new(),
+    };
+    // Roles cannot name other groups.
+    let claimed = claimed
+        .into_iter()
+        .filter(|group| is_name(group))
+        .take(MAX_GROUPS);
+    Ok(VerifiedIdentity {
+        name,
+        groups: provider.groups.iter().cloned().chain(claimed).collect(),
+    })
+}
+
+fn or<'t>(text: &'t str, default: &'t str) -> &'t str {
+    if text.is_empty() { default } else { text }
+}

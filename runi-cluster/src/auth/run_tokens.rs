@@ -1,0 +1,124 @@
+//! Workload identity: JWTs with which a run authenticates to external systems such as cloud
+//! providers. The cluster acts as an OIDC issuer and publishes its key through discovery.
+
+use super::Auth;
+use super::vault::{RUN_TOKENS, Vault};
+use crate::store::BarnError;
+use crate::store::table::{Key, Plain};
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, get_current_timestamp};
+use runi_api::v1::Run;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::io;
+
+pub(crate) const ISSUER: Key<String, Plain> = Key::new("issuer");
+
+/// Where other systems find [`discovery`].
+pub(crate) const DISCOVERY: &str = "/.well-known/openid-configuration";
+/// Where they find [`TokenSigner::keys`].
+pub(crate) const KEYS: &str = "/.well-known/jwks.json";
+/// The `aud` claim that relying parties must expect.
+const AUDIENCE: &str = "runi";
+/// In seconds. A run gets its token once, when it starts.
+const VALIDITY: u64 = 12 * 3600;
+
+#[derive(Serialize)]
+struct RunClaims<'r> {
+    iss: &'r str,
+    sub: String,
+    aud: &'r str,
+    iat: u64,
+    exp: u64,
+    /// The run's id.
+    jti: &'r str,
+    herd: &'r str,
+    workspace: &'r str,
+    environment: &'r str,
+    scenario: &'r str,
+}
+
+/// Signs the tokens of runs, and those of accounts.
+pub(crate) struct TokenSigner {
+    /// The issuer URL, if one is configured.
+    address: Option<String>,
+    private: EncodingKey,
+    public: Jwk,
+}
+
+impl TokenSigner {
+    pub(crate) fn new(vault: &Vault, address: Option<String>) -> io::Result<Self> {
+        let key = vault.signing_key(RUN_TOKENS)?;
+        let private = EncodingKey::from_ec_der(&key.to_der().map_err(io::Error::other)?);
+        let mut public =
+            Jwk::from_encoding_key(&private, Algorithm::ES256).map_err(io::Error::other)?;
+        public.common.key_id = Some(key.public().fingerprint());
+        Ok(Self {
+            address,
+            private,
+            public,
+        })
+    }
+
+    /// The token of a run that starts. `issuer` is the result of [`Auth::issuer`].
+    pub(crate) fn token(&self, run: &Run, issuer: &str) -> io::Result<String> {
+        let Run {
+            herd,
+            workspace,
+            environment,
+            scenario,
+            ..
+        } = run;
+        let now = get_current_timestamp();
+        let claims = RunClaims {
+            iss: issuer,
+            sub: format!(
+                "herd:{herd}:workspace:{workspace}:environment:{environment}:scenario:{scenario}"
+            ),
+            aud: AUDIENCE,
+            iat: now,
+            exp: now + VALIDITY,
+            jti: &run.id,
+            herd,
+            workspace,
+            environment,
+            scenario,
+        };
+        self.sign(&claims)
+    }
+
+    /// A JSON Web Token with these claims.
+    pub(crate) fn sign(&self, claims: &impl Serialize) -> io::Result<String> {
+        let header = Header {
+            kid: self.public.common.key_id.clone(),
+            ..Header::new(Algorithm::ES256)
+        };
+        encode(&header, claims, &self.private).map_err(io::Error::other)
+    }
+
+    /// The public keys (RFC 7517).
+    pub(crate) fn keys(&self) -> Value {
+        json!({ "keys": [self.public] })
+    }
+}
+
+impl Auth {
+    /// The address of the issuer, which is the same for all servers.
+    pub(crate) fn issuer(&self) -> Result<String, BarnError> {
+        if let Some(chosen) = &self.signer.address {
+            return Ok(chosen.clone());
+        }
+        Ok(ISSUER.value(&self.barn)?.unwrap_or_default())
+    }
+}
+
+/// The OIDC discovery document.
+pub(crate) fn discovery(issuer: &str) -> Value {
+    json!({
+        "issuer": issuer,
+        "jwks_uri": format!("{issuer}{KEYS}"),
+        "response_types_supported": ["id_token"],
+        "subject_types_supported": ["public"],
+        "id_token_signing_alg_values_supported": ["ES256"],
+    })
+}

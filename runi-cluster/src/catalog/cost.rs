@@ -1,0 +1,347 @@
+//! Daily resource usage and its cost. Only usage is stored; prices are applied on read.
+
+use crate::store::keys::scenario_key;
+use crate::store::table::{Key, Table};
+use crate::store::{Barn, BarnError, Transaction};
+use runi_api::v1 as api;
+use runi_model::scalar::Date;
+use runi_telemetry::{Attempt, Run, Scenario, Work};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+pub(crate) const USED: Table<DailyUsage> = Table::new("used/");
+pub(crate) const SPENT: Table<UsageAmounts> = Table::new("spent/");
+pub(crate) const PRICES: Key<PriceList> = Key::new("prices");
+
+/// In bytes.
+const GB: f64 = 1e9;
+/// A herd's total is sharded, so that concurrent runs rarely conflict.
+const SHARDS: u8 = 16;
+/// The limit on named datasets per scenario and day. The rest is aggregated without a name.
+const MAX_DATASETS: usize = 200;
+/// Longer locations are aggregated without a name too. In bytes.
+const MAX_PLACE: usize = 1024;
+/// How many days with runs are kept. This is enough to compare a month with that of the year
+/// before.
+const KEPT_DAYS: usize = 400;
+/// Budgets need only the current month, but a clock may have been ahead.
+const KEPT_MONTHS: usize = 3;
+
+/// In UTC, such as `2026-01-05`.
+pub(crate) fn today() -> String {
+    Date::from_unix(
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_secs()
+            .cast_signed(),
+    )
+    .to_string()
+}
+
+/// For example, `2026-01`.
+pub(crate) fn month_of(day: &str) -> &str {
+    day.rsplit_once('-').map_or(day, |(month, _)| month)
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct UsageAmounts {
+    pub cpu_seconds: f64,
+    pub gb_seconds: f64,
+    pub read: u64,
+    pub written: u64,
+}
+
+impl UsageAmounts {
+    pub(crate) fn add(&mut self, more: Self) {
+        self.cpu_seconds += more.cpu_seconds;
+        self.gb_seconds += more.gb_seconds;
+        self.read = self.read.saturating_add(more.read);
+        self.written = self.written.saturating_add(more.written);
+    }
+}
+
+/// What a scenario has used on a day.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DailyUsage {
+    pub scenario: Scenario,
+    pub domain: String,
+    /// By location.
+    pub datasets: BTreeMap<String, UsageAmounts>,
+}
+
+/// As [`api::Prices`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct UnitPrices {
+    pub cpu: f64,
+    pub memory: f64,
+    pub read: f64,
+    pub written: f64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PriceList {
+    pub currency: String,
+    /// By effective date.
+    pub since: BTreeMap<String, UnitPrices>,
+}
+
+impl PriceList {
+    /// The list, and its revision.
+    pub(crate) fn read(barn: &Barn) -> Result<(Self, u64), BarnError> {
+        Ok(PRICES.get(barn)?.unwrap_or_default())
+    }
+
+    pub(crate) fn cost(&self, day: &str, used: UsageAmounts) -> f64 {
+        let Some((_, prices)) = self.since.iter().rfind(|(first, _)| first.as_str() <= day) else {
+            return 0.0;
+        };
+        (used.cpu_seconds * prices.cpu + used.gb_seconds * prices.memory) / 3600.0
+            + (used.read as f64 * prices.read + used.written as f64 * prices.written) / GB
+    }
+
+    pub(crate) fn described(&self) -> Vec<api::Prices> {
+        let described = |(
+            from,
+            &UnitPrices {
+                cpu,
+                memory,
+                read,
+                written,
+            },
+        ): (&String, &UnitPrices)| api::Prices {
+            from: from.clone(),
+            currency: self.currency.clone(),
+            cpu,
+            memory,
+            read,
+            written,
+        };
+        self.since.iter().map(described).collect()
+    }
+}
+
+/// The outputs share the CPU time and the memory by their sizes, or in equal parts if nothing was
+/// written.
+fn shares(work: &Work, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, UsageAmounts)> {
+    let all: f64 = work.outputs.iter().map(|output| output.bytes as f64).sum();
+    let written = work.outputs.iter().map(|output| {
+        let share = if all > 0.0 {
+            output.bytes as f64 / all
+        } else {
+            1.0 / work.outputs.len() as f64
+        };
+        let amounts = UsageAmounts {
+            cpu_seconds: cpu_seconds * share,
+            gb_seconds: gb_seconds * share,
+            read: 0,
+            written: output.bytes,
+        };
+        (output.place.as_str(), amounts)
+    });
+    let read = work.inputs.iter().map(|input| {
+        (
+            input.place.as_str(),
+            UsageAmounts {
+                read: input.bytes,
+                ..UsageAmounts::default()
+            },
+        )
+    });
+    let nameless = work.outputs.is_empty().then_some((
+        "",
+        UsageAmounts {
+            cpu_seconds,
+            gb_seconds,
+            ..UsageAmounts::default()
+        },
+    ));
+    written
+        .chain(read)
+        .chain(nameless)
+        .filter(|(_, amounts)| *amounts != UsageAmounts::default())
+        .collect()
+}
+
+/// Adds an attempt to the sums of today. `memory` was reserved for it, in bytes.
+pub(crate) fn charge(
+    barn: &Barn,
+    transaction: Transaction,
+    run: &Run,
+    attempt: &Attempt,
+    memory: u64,
+) -> Result<Transaction, BarnError> {
+    let (day, scenario) = (today(), scenario_key(&run.scenario));
+    let part = blake3::hash(scenario.as_bytes())
+        .as_bytes()
+        .first()
+        .map_or(0, |byte| byte % SHARDS);
+    let (used_key, spent_key) = (
+        USED.key(&format!("{day}/{scenario}")),
+        spent_table(&day, &run.scenario.herd).key(&format!("{day}/{part}")),
+    );
+    let new = || {
+        (
+            DailyUsage {
+                scenario: run.scenario.clone(),
+                domain: String::new(),
+                datasets: BTreeMap::new(),
+            },
+            0,
+        )
+    };
+    let (mut used, used_revision) = used_key.get(barn)?.unwrap_or_else(new);
+    let (mut spent, spent_revision) = spent_key.get(barn)?.unwrap_or_default();
+    if !run.work.domain.is_empty() {
+        used.domain.clone_from(&run.work.domain);
+    }
+    let cpu_seconds = attempt
+        .slices
+        .iter()
+        .map(|slice| slice.cpu_ms as f64 / 1000.0)
+        .sum();
+    for (place, amounts) in shares(
+        &run.work,
+        cpu_seconds,
+        memory as f64 / GB * attempt.duration.as_secs_f64(),
+    ) {
+        let has_room = place.len() <= MAX_PLACE
+            && (used.datasets.len() < MAX_DATASETS || used.datasets.contains_key(place));
+        used.datasets
+            .entry(if has_room { place } else { "" }.to_owned())
+            .or_default()
+            .add(amounts);
+        spent.add(amounts);
+    }
+    let transaction = transaction
+        .require(&used_key, used_revision)
+        .try_put(&used_key, &used)?;
+    Ok(transaction
+        .require(&spent_key, spent_revision)
+        .try_put(&spent_key, &spent)?)
+}
+
+fn spent_table(day: &str, herd: &str) -> Table<UsageAmounts> {
+    SPENT.with_prefix(&format!("{}/{herd}/", month_of(day)))
+}
+
+/// What a herd has spent in the month of a day.
+pub(crate) fn spent(
+    barn: &Barn,
+    prices: &PriceList,
+    herd: &str,
+    today: &str,
+) -> Result<f64, BarnError> {
+    let table = spent_table(today, herd);
+    let mut spent = 0.0;
+    for entry in table.rows(barn)? {
+        // The name of another herd may begin with this one and a slash.
+        let day = entry
+            .id()
+            .rsplit_once('/')
+            .filter(|(day, _)| !day.contains('/'));
+        if let Some((day, _)) = day {
+            spent += prices.cost(day, entry.decode()?);
+        }
+    }
+    Ok(spent)
+}
+
+/// The keys of old sums.
+pub(crate) fn unused(barn: &Barn) -> Result<Vec<String>, BarnError> {
+    Ok([
+        older(barn, &USED, KEPT_DAYS)?,
+        older(barn, &SPENT, KEPT_MONTHS)?,
+    ]
+    .concat())
+}
+
+/// The keys before the newest periods. They are counted, because a clock that jumps ahead must not
+/// remove anything.
+fn older<T>(barn: &Barn, table: &Table<T>, kept: usize) -> Result<Vec<String>, BarnError> {
+    let mut before = String::new();
+    for _ in 0..kept {
+        let last = table.rows_before(barn, &before, 1)?;
+        let Some((period, _)) = last.first().and_then(|last| last.id().split_once('/')) else {
+            return Ok(Vec::new());
+        };
+        before = period.to_owned();
+    }
+    Ok(table
+        .rows_before(barn, &before, usize::MAX)?
+        .into_iter()
+        .map(|entry| entry.key)
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::tests::{open, runtime};
+
+    #[test]
+    fn each_day_has_its_prices_and_only_old_periods_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        runtime().block_on(async {
+            let barn = open(directory.path()).await;
+            let hour = UsageAmounts {
+                cpu_seconds: 3600.0,
+                ..UsageAmounts::default()
+            };
+            let days = [
+                "2025-11-30",
+                "2025-12-31",
+                "2026-01-01",
+                "2026-01-02",
+                "2026-01-02",
+                "2026-01-03",
+                "2099-01-01",
+            ];
+            let keys = days
+                .iter()
+                .enumerate()
+                .map(|(part, day)| spent_table(day, "a").key(&format!("{day}/{part}")));
+            let keys: Vec<_> = keys
+                .chain([spent_table("2026-01-03", "a/b").key("2026-01-03/0")])
+                .collect();
+            barn.commit(
+                keys.iter()
+                    .fold(Transaction::default(), |transaction, key| {
+                        transaction.try_put(key, &hour).unwrap()
+                    }),
+            )
+            .await
+            .unwrap();
+            let since = [("2026-01-02", 1.0), ("2026-01-03", 10.0)];
+            let since = since
+                .map(|(day, cpu)| {
+                    (
+                        day.to_owned(),
+                        UnitPrices {
+                            cpu,
+                            memory: 0.0,
+                            read: 0.0,
+                            written: 0.0,
+                        },
+                    )
+                })
+                .into();
+            assert_eq!(
+                spent(
+                    &barn,
+                    &PriceList {
+                        currency: "EUR".to_owned(),
+                        since
+                    },
+                    "a",
+                    "2026-01-31"
+                )
+                .unwrap(),
+                12.0
+            );
+            assert_eq!(unused(&barn).unwrap(), [keys[0].to_string()]);
+            barn.close().await;
+        });
+    }
+}

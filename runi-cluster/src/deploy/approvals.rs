@@ -1,0 +1,467 @@
+//! Approval gates for herds that require changes to be reviewed.
+//!
+//! The rules come from the deployed herds, never from the proposed ones. A proposal id hashes the
+//! change, the deployment revision and those herds, so an approval applies to exactly one change.
+//! The transaction that makes the change consumes it.
+
+use super::deployment::deployment_key;
+use crate::auth::Auth;
+use crate::auth::audit::{AuditReaders, record_for};
+use crate::auth::caller::Caller;
+use crate::auth::rbac::HERDS;
+use crate::store::table::{Key, Table, to_json};
+use crate::store::{Barn, BarnError, Transaction};
+use runi_api::v1 as api;
+use runi_lang::workspace::Permission;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+use tonic::Status;
+
+pub(crate) const PROPOSALS: Table<ProposalRecord> = Table::new("proposals/");
+
+/// How long a proposal waits.
+const PROPOSAL_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The length of an id in hex digits, enough to be collision-resistant.
+const ID_LENGTH: usize = 40;
+/// How the records about proposals begin in the audit log.
+pub(crate) const VERBS: [&str; 3] = ["proposed", "approved", "took back the approval of"];
+
+/// A change that may need approval.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ChangeRequest {
+    pub workspace: String,
+    pub environment: String,
+    /// The revision of the deployment that it changes.
+    pub revision: u64,
+    /// The name of an override, or that it comes from a branch. Empty for other plans.
+    pub subject: String,
+    /// An exact description of the desired state.
+    pub title: String,
+    /// What it does to each herd.
+    pub effects: BTreeSet<(String, String)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ProposalRecord {
+    id: String,
+    change: ChangeRequest,
+    by: String,
+    created: SystemTime,
+    /// Who must not approve it, in lowercase.
+    authors: BTreeSet<String>,
+    /// Each with the herd for which it has approved. A scoped token may be only for one herd.
+    approvers: BTreeSet<(String, String)>,
+    /// How many approvals the herds require.
+    required: BTreeMap<String, u32>,
+}
+
+pub(crate) enum ApprovalStatus {
+    /// The transaction, now conditional on the approvals, and the requirements that were met.
+    Given(Transaction, Vec<api::Demand>),
+    /// A message that lists the missing approvals.
+    Missing(String),
+}
+
+fn key(id: &str) -> Key<ProposalRecord> {
+    PROPOSALS.key(&id)
+}
+
+/// Those who have approved for any herd.
+fn approvers(demands: &[api::Demand]) -> BTreeSet<String> {
+    demands
+        .iter()
+        .flat_map(|demand| demand.approved_by.iter().cloned())
+        .collect()
+}
+
+/// Adds the record of a change with its approvers. Each herd reads only its own ones.
+///
+/// Free text belongs in `detail`, which follows the approvers. There it can neither pass for them
+/// nor push them out of the record.
+pub(crate) fn record_approved(
+    transaction: Transaction,
+    herds: impl IntoIterator<Item = String>,
+    demands: &[api::Demand],
+    who: &str,
+    action: &str,
+    detail: &str,
+) -> Result<Transaction, BarnError> {
+    let phrase = |names: Vec<String>| {
+        if names.is_empty() {
+            format!("{action}{detail}")
+        } else {
+            format!("{action}, approved by {}{detail}", names.join(", "))
+        }
+    };
+    let own = |herd: String| {
+        let names = demands
+            .iter()
+            .find(|demand| demand.herd == herd)
+            .map(|demand| demand.approved_by.clone());
+        (
+            herd,
+            (!demands.is_empty()).then(|| phrase(names.unwrap_or_default())),
+        )
+    };
+    record_for(
+        herds.into_iter().map(own).collect(),
+        transaction,
+        who,
+        phrase(approvers(demands).into_iter().collect()),
+    )
+}
+
+impl ProposalRecord {
+    fn action(&self, verb: &str) -> String {
+        let ChangeRequest {
+            workspace,
+            environment,
+            title,
+            ..
+        } = &self.change;
+        format!(
+            "{verb} the change {} of `{workspace}` in `{environment}`: {title}",
+            self.id
+        )
+    }
+
+    fn readers(&self) -> AuditReaders {
+        self.required
+            .keys()
+            .map(|herd| (herd.clone(), None))
+            .collect()
+    }
+}
+
+/// Tracks proposals and decides whether a change has enough approvals.
+#[derive(Clone)]
+pub(crate) struct Approvals {
+    barn: Barn,
+    auth: Auth,
+}
+
+impl Approvals {
+    pub(crate) fn new(barn: Barn, auth: Auth) -> Self {
+        Self { barn, auth }
+    }
+
+    /// Checks that a change has the required approvals, and files a proposal if not. Neither
+    /// `authors` nor the proposer may approve it.
+    pub(crate) async fn check(
+        &self,
+        mut transaction: Transaction,
+        change: ChangeRequest,
+        by: &str,
+        authors: impl IntoIterator<Item = String>,
+    ) -> Result<ApprovalStatus, Status> {
+        let (mut herds, mut required) = (Vec::new(), BTreeMap::new());
+        for name in change
+            .effects
+            .iter()
+            .map(|(herd, _)| herd)
+            .collect::<BTreeSet<_>>()
+        {
+            let stored = HERDS.get(&self.barn, name)?;
+            // The herd could begin to require approvals just now.
+            transaction = transaction.require(
+                HERDS.key(name),
+                stored.as_ref().map_or(0, |(_, revision)| *revision),
+            );
+            if let Some((stored, _)) = stored.filter(|(stored, _)| stored.herd.approvals > 0) {
+                required.insert(name.clone(), stored.herd.approvals);
+                herds.push(stored);
+            }
+        }
+        if required.is_empty() {
+            return Ok(ApprovalStatus::Given(transaction, Vec::new()));
+        }
+        let id: String = blake3::hash(&to_json(&(&change, &herds))?)
+            .to_hex()
+            .chars()
+            .take(ID_LENGTH)
+            .collect();
+        let authors: BTreeSet<String> = authors
+            .into_iter()
+            .map(|name| name.to_lowercase())
+            .collect();
+        let (proposal, revision) = match key(&id).get(&self.barn)? {
+            Some((known, revision)) if authors.is_subset(&known.authors) => (known, revision),
+            // Someone else has asked first, and did not know all authors.
+            Some((mut known, revision)) => {
+                known.authors.extend(authors);
+                let update = Transaction::default()
+                    .require(key(&id), revision)
+                    .try_put(&key(&id), &known)?;
+                let outcome = self.barn.commit(update).await?;
+                (
+                    known,
+                    if outcome.committed {
+                        outcome.revision
+                    } else {
+                        revision
+                    },
+                )
+            }
+            None => {
+                let authors = authors.into_iter().chain([by.to_lowercase()]).collect();
+                let (by, created, approvers) = (by.to_owned(), SystemTime::now(), BTreeSet::new());
+                let proposal = ProposalRecord {
+                    id: id.clone(),
+                    change,
+                    by,
+                    created,
+                    authors,
+                    approvers,
+                    required,
+                };
+                self.propose(&proposal).await?;
+                (proposal, 0)
+            }
+        };
+        let demands = self.demands(&proposal)?;
+        let missing = demands
+            .iter()
+            .filter(|demand| demand.approved_by.len() < demand.required as usize);
+        let missing: Vec<String> = missing
+            .map(|demand| {
+                format!(
+                    "the herd `{}` has {} of {}",
+                    demand.herd,
+                    demand.approved_by.len(),
+                    demand.required
+                )
+            })
+            .collect();
+        Ok(match missing.is_empty() {
+            true => ApprovalStatus::Given(
+                transaction.require(key(&id), revision).remove(key(&id)),
+                demands,
+            ),
+            false => ApprovalStatus::Missing(format!(
+                "the change waits for approvals: {}; others give them with `runi cluster approve {id}`",
+                missing.join(", ")
+            )),
+        })
+    }
+
+    /// Stores a proposal in place of the earlier ones of the same account about the same thing.
+    async fn propose(&self, new: &ProposalRecord) -> Result<(), BarnError> {
+        let about = |ProposalRecord { by, change, .. }: &ProposalRecord| {
+            [by, &change.workspace, &change.environment, &change.subject].map(String::clone)
+        };
+        let mut transaction = Transaction::default()
+            .require(key(&new.id), 0)
+            .try_put(&key(&new.id), new)?;
+        for earlier in PROPOSALS
+            .values(&self.barn)?
+            .iter()
+            .filter(|earlier| earlier.id != new.id && about(earlier) == about(new))
+        {
+            transaction = transaction.remove(key(&earlier.id));
+        }
+        let transaction = transaction.grant(
+            &uuid::Uuid::new_v4().to_string(),
+            new.created + PROPOSAL_TTL,
+            [key(&new.id)],
+        );
+        self.barn
+            .commit(record_for(
+                new.readers(),
+                transaction,
+                &new.by,
+                new.action(VERBS[0]),
+            )?)
+            .await
+            .map(drop)
+    }
+
+    /// Counts only approvals from accounts that still have the permission.
+    fn demands(&self, proposal: &ProposalRecord) -> Result<Vec<api::Demand>, BarnError> {
+        let mut demands = Vec::new();
+        for (herd, required) in &proposal.required {
+            let mut approved_by = Vec::new();
+            for (name, _) in proposal
+                .approvers
+                .iter()
+                .filter(|(name, of)| of == herd && !proposal.authors.contains(&name.to_lowercase()))
+            {
+                if let Some(account) = self.auth.caller(name)?
+                    && self
+                        .auth
+                        .decide(&account, Permission::ApprovePlans, herd)?
+                        .is_ok()
+                {
+                    approved_by.push(name.clone());
+                }
+            }
+            demands.push(api::Demand {
+                herd: herd.clone(),
+                required: *required,
+                approved_by,
+            });
+        }
+        Ok(demands)
+    }
+
+    /// What a caller may see of a proposal. `None` if this is nothing, or if another version was
+    /// applied since.
+    fn visible_proposal(
+        &self,
+        proposal: &ProposalRecord,
+        caller: &Caller,
+    ) -> Result<Option<api::Proposal>, BarnError> {
+        let ChangeRequest {
+            workspace,
+            environment,
+            revision,
+            title,
+            effects,
+            ..
+        } = proposal.change.clone();
+        if deployment_key(&workspace, &environment)
+            .row(&self.barn)?
+            .map_or(0, |entry| entry.revision)
+            != revision
+        {
+            return Ok(None);
+        }
+        let mut changes = Vec::new();
+        for (herd, text) in effects {
+            if self
+                .auth
+                .decide(caller, Permission::ReadRuns, &herd)?
+                .is_ok()
+            {
+                changes.push(api::ProposedChange { herd, text });
+            }
+        }
+        let mut demands = self.demands(proposal)?;
+        demands.retain(|demand| changes.iter().any(|change| change.herd == demand.herd));
+        let (id, by, created) = (
+            proposal.id.clone(),
+            proposal.by.clone(),
+            Some(proposal.created.into()),
+        );
+        Ok((!changes.is_empty()).then_some(api::Proposal {
+            id,
+            workspace,
+            environment,
+            title,
+            changes,
+            by,
+            created,
+            demands,
+        }))
+    }
+
+    pub(crate) fn proposals(&self, caller: &Caller) -> Result<Vec<api::Proposal>, BarnError> {
+        PROPOSALS
+            .values(&self.barn)?
+            .iter()
+            .filter_map(|proposal| self.visible_proposal(proposal, caller).transpose())
+            .collect()
+    }
+
+    /// Grants or withdraws the caller's approval.
+    pub(crate) async fn approve(
+        &self,
+        id: &str,
+        undo: bool,
+        caller: &Caller,
+    ) -> Result<api::Proposal, Status> {
+        let missing = || {
+            Status::not_found(format!(
+                "no change `{id}` waits for approvals; `runi cluster approve` lists those that do"
+            ))
+        };
+        loop {
+            let (mut proposal, revision) = key(id).get(&self.barn)?.ok_or_else(missing)?;
+            let shown = self
+                .visible_proposal(&proposal, caller)?
+                .ok_or_else(missing)?;
+            // A herd reads only the approvals that count for it.
+            let (mut readers, mut reason) = (
+                AuditReaders::new(),
+                format!(
+                    "`{}` has no role in a herd that demands approvals",
+                    caller.name
+                ),
+            );
+            for demand in &shown.demands {
+                match self
+                    .auth
+                    .decide(caller, Permission::ApprovePlans, &demand.herd)?
+                {
+                    Ok(_) => drop(readers.insert(demand.herd.clone(), None)),
+                    Err(why) => reason = why.to_string(),
+                }
+            }
+            let is_own = !undo && proposal.authors.contains(&caller.name.to_lowercase());
+            if is_own || readers.is_empty() {
+                if is_own {
+                    reason = format!(
+                        "`{}` has written, uploaded or proposed this change, so somebody else has to approve it",
+                        caller.name
+                    );
+                }
+                let herds = shown
+                    .demands
+                    .into_iter()
+                    .map(|demand| (demand.herd, None))
+                    .collect();
+                return Err(self
+                    .auth
+                    .deny_for(
+                        herds,
+                        &caller.name,
+                        &format!("approve the change {id}"),
+                        reason,
+                    )
+                    .await);
+            }
+            let before = proposal.approvers.len();
+            match undo {
+                true => proposal
+                    .approvers
+                    .retain(|(name, herd)| *name != caller.name || !readers.contains_key(herd)),
+                false => proposal.approvers.extend(
+                    readers
+                        .keys()
+                        .map(|herd| (caller.name.clone(), herd.clone())),
+                ),
+            }
+            if proposal.approvers.len() == before {
+                return Ok(shown);
+            }
+            let transaction = Transaction::default()
+                .require(key(id), revision)
+                .try_put(&key(id), &proposal)?;
+            let action = proposal.action(if undo { VERBS[2] } else { VERBS[1] });
+            if self
+                .barn
+                .commit(record_for(readers, transaction, &caller.name, action)?)
+                .await?
+                .committed
+            {
+                return self
+                    .visible_proposal(&proposal, caller)?
+                    .ok_or_else(missing);
+            }
+        }
+    }
+}
+
+/// Adds the removal of an account's proposals to the transaction that deletes the account.
+pub(crate) fn without_proposals(
+    barn: &Barn,
+    mut removal: Transaction,
+    account: &str,
+) -> Result<Transaction, BarnError> {
+    for proposal in PROPOSALS.values(barn)? {
+        if proposal.by == account {
+            removal = removal.remove(key(&proposal.id));
+        }
+    }
+    Ok(removal)
+}

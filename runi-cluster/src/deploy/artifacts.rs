@@ -1,0 +1,281 @@
+//! The artifacts that the cluster can run.
+//!
+//! On upload, an artifact's signatures must satisfy the policy and its plans must match its
+//! sources. The cluster then countersigns it and trusts only that signature, so deployments survive
+//! removed accounts and expired keys.
+
+use crate::auth::Auth;
+use crate::auth::audit::record;
+use crate::auth::vault::{self, Vault};
+use crate::store::table::{Plain, Table};
+use crate::store::{Barn, BarnError, Transaction};
+use crate::util::{DAY, blocking};
+use bytes::Bytes;
+use runi_api::v1 as api;
+use runi_lang::workspace::manifest::{self, KeyOwner, Policy, Purpose, TrustedKey};
+use runi_model::sql::SqlEngine;
+use runi_sbom::{
+    Artifact, Reference, Signer, SigningKey, Statement, Trust, Verification, check_plans, verify,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::SystemTime;
+use tempfile::TempDir;
+use tonic::Status;
+
+pub(crate) const ARTIFACTS: Table<StoredArtifact> = Table::new("artifacts/");
+pub(crate) const BLOBS: Table<Vec<u8>, Plain> = Table::new("blobs/");
+
+/// Archives are stored in parts of this size, in bytes.
+const PART: usize = 1 << 20;
+/// How many parts an account can upload in a day.
+const MAX_PARTS: usize = 1024;
+
+/// The name of the cluster's own key.
+const OWN_KEY: &str = "cluster";
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StoredArtifact {
+    /// The BLAKE3 hash of the archive.
+    pub blob: String,
+    parts: usize,
+    pub uploaded: SystemTime,
+    pub by: String,
+    /// The commit that it names. Empty if it has none.
+    #[serde(default)]
+    pub commit: String,
+    /// What the verification has found, by the name of the check.
+    #[serde(default)]
+    pub checks: BTreeMap<String, String>,
+}
+
+/// Writes an archive to a temporary directory, and opens it if it is verified.
+fn open(archive: &[u8], trust: &Trust) -> Result<(Artifact, TempDir, Verification), Status> {
+    let directory = tempfile::tempdir()?;
+    let path = directory.path().join("artifact.tar");
+    std::fs::write(&path, archive)?;
+    let hidden = format!("{}/", directory.path().display());
+    let reject = |error: runi_sbom::ArtifactError| {
+        Status::invalid_argument(error.to_string().replace(&hidden, ""))
+    };
+    let artifact = Artifact::open(&Reference::newest(path)).map_err(reject)?;
+    let verification = verify(&artifact, trust);
+    if !verification.passed() {
+        let reasons: Vec<String> = verification
+            .failed()
+            .map(|check| format!("{}: {}", check.name, check.detail))
+            .collect();
+        return Err(Status::permission_denied(format!(
+            "the artifact is not verified: {}",
+            reasons.join("; ")
+        )));
+    }
+    Ok((artifact, directory, verification))
+}
+
+fn trust(keys: BTreeMap<String, TrustedKey>, policy: Policy) -> Trust {
+    let today = runi_model::scalar::Date::from_unix(chrono::Utc::now().timestamp());
+    Trust {
+        workspace: None,
+        keys,
+        purpose: Purpose::Artifacts,
+        policy,
+        trusted_root: None,
+        today,
+    }
+}
+
+/// Verifies, stores and opens artifacts.
+#[derive(Clone)]
+pub(crate) struct ArtifactStore {
+    pub(super) barn: Barn,
+    vault: Arc<Vault>,
+    auth: Auth,
+    /// Creates the SQL engine that type-checks scenarios.
+    pub engine: fn() -> Arc<dyn SqlEngine>,
+}
+
+impl ArtifactStore {
+    pub(crate) fn new(
+        barn: Barn,
+        vault: Arc<Vault>,
+        auth: Auth,
+        engine: fn() -> Arc<dyn SqlEngine>,
+    ) -> Self {
+        Self {
+            barn,
+            vault,
+            auth,
+            engine,
+        }
+    }
+
+    fn own_key(&self) -> io::Result<SigningKey> {
+        self.vault.signing_key(vault::ARTIFACTS)
+    }
+
+    /// A file for `runi run --policy`: only artifacts that the cluster has accepted may run.
+    pub(crate) fn run_policy(&self) -> io::Result<String> {
+        let public = self.own_key()?.public().to_base64();
+        Ok(format!(
+            "[keys.{OWN_KEY}]\npublic = \"{public}\"\n\n[policy]\nrequire = []\nallow_uncommitted = true\n"
+        ))
+    }
+
+    /// Stores the archive of an artifact if its signatures fulfil the policy. `builder` is the
+    /// public key of the slice that has built it for a branch.
+    pub(crate) async fn store(
+        &self,
+        archive: Bytes,
+        by: &str,
+        builder: Option<String>,
+    ) -> Result<api::Artifact, Status> {
+        let mut settings = manifest::read(manifest::FILE, &self.auth.policy_text()?).manifest;
+        let is_own_build = builder.is_some();
+        settings.keys.extend(builder.map(|public| {
+            (
+                "a build of the cluster".to_owned(),
+                TrustedKey::new(KeyOwner::Key { public }),
+            )
+        }));
+        let (artifact, directory, verification) =
+            blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
+        let described = api::Artifact {
+            digest: artifact.digest().to_string(),
+            workspace: artifact.name().to_owned(),
+            version: artifact.version().unwrap_or_default().to_owned(),
+        };
+        let key = ARTIFACTS.key(&described.digest);
+        let checks = verification
+            .checks
+            .into_iter()
+            .map(|check| (check.name.to_owned(), format!("{:.500}", check.detail)))
+            .collect();
+        // Every plan uploads the artifact again. It was already checked the first time.
+        if let Some(stored) = self.find(&described.digest)? {
+            // The evidence shows these checks, and an account could have claimed anything in them.
+            if is_own_build {
+                self.barn
+                    .commit(
+                        Transaction::default()
+                            .try_put(&key, &StoredArtifact { checks, ..stored })?,
+                    )
+                    .await?;
+            }
+            return Ok(described);
+        }
+        let changed = if artifact.has_uncommitted_files() {
+            " with uncommitted files"
+        } else {
+            ""
+        };
+        let commit = artifact
+            .revision()
+            .map(|revision| format!("{revision:.64}{changed}"))
+            .unwrap_or_default();
+        let (own_key, accepted_by, engine) = (self.own_key()?, by.to_owned(), self.engine);
+        let accept = move || {
+            let _directory = directory;
+            let reject =
+                |error: runi_sbom::ArtifactError| Status::invalid_argument(error.to_string());
+            check_plans(&artifact, &engine)
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            artifact
+                .attach(
+                    &Statement::accepted(&artifact, &accepted_by),
+                    &Signer::Key(own_key),
+                )
+                .map_err(reject)?;
+            artifact.pack().map_err(reject)
+        };
+        let archive = blocking(accept).await?;
+        if self.recent_parts(by)? + archive.len() / PART > MAX_PARTS {
+            return Err(Status::resource_exhausted(
+                "this account has uploaded 1 GB since yesterday, which is the limit",
+            ));
+        }
+        let blob = blake3::hash(&archive).to_hex().to_string();
+        let mut parts = 0;
+        for part in archive.chunks(PART) {
+            self.barn
+                .commit(
+                    Transaction::default()
+                        .put(&BLOBS.key(&format!("{blob}/{parts:06}")), &part.to_vec()),
+                )
+                .await?;
+            parts += 1;
+        }
+        let stored = StoredArtifact {
+            blob,
+            parts,
+            uploaded: SystemTime::now(),
+            by: by.to_owned(),
+            commit,
+            checks,
+        };
+        let action = format!("uploaded {} of `{}`", described.digest, described.workspace);
+        let transaction = record(Transaction::default().try_put(&key, &stored)?, by, action)?;
+        self.barn.commit(transaction).await?;
+        Ok(described)
+    }
+
+    /// How many parts an account has uploaded in the last day. Others are removed if nobody applies
+    /// them.
+    fn recent_parts(&self, by: &str) -> Result<usize, BarnError> {
+        let stored = ARTIFACTS.values(&self.barn)?;
+        let is_recent =
+            |stored: &&StoredArtifact| stored.by == by && stored.uploaded + DAY > SystemTime::now();
+        Ok(stored
+            .iter()
+            .filter(is_recent)
+            .map(|stored| stored.parts)
+            .sum())
+    }
+
+    pub(crate) fn find(&self, digest: &str) -> Result<Option<StoredArtifact>, BarnError> {
+        Ok(ARTIFACTS
+            .get(&self.barn, &digest)?
+            .map(|(stored, _)| stored))
+    }
+
+    /// The archive of an artifact.
+    pub(crate) fn archive(&self, digest: &str) -> Result<Option<Bytes>, BarnError> {
+        let Some(stored) = self.find(digest)? else {
+            return Ok(None);
+        };
+        let mut archive = Vec::with_capacity(stored.parts * PART);
+        for part in 0..stored.parts {
+            let Some(entry) = BLOBS
+                .key(&format!("{}/{part:06}", stored.blob))
+                .row(&self.barn)?
+            else {
+                return Ok(None);
+            };
+            archive.extend_from_slice(&entry.bytes);
+        }
+        Ok(Some(archive.into()))
+    }
+
+    /// Opens an artifact that the cluster has accepted.
+    pub(crate) async fn open(&self, digest: &str) -> Result<(Artifact, TempDir), Status> {
+        let archive = self.archive(digest)?;
+        let archive = archive
+            .ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
+        let owner = KeyOwner::Key {
+            public: self.own_key()?.public().to_base64(),
+        };
+        let policy = Policy {
+            require: BTreeSet::new(),
+            allow_uncommitted: true,
+            ..Policy::default()
+        };
+        let keys = BTreeMap::from([(OWN_KEY.to_owned(), TrustedKey::new(owner))]);
+        blocking(move || {
+            open(&archive, &trust(keys, policy))
+                .map(|(artifact, directory, _)| (artifact, directory))
+        })
+        .await
+    }
+}

@@ -1,0 +1,689 @@
+//! A deployment is the set of scenarios that one artifact declares for one environment of a
+//! workspace.
+
+use crate::auth::secrets::secret_scope;
+use crate::store::keys::{environment_id, scenario_id};
+use crate::store::table::{Key, Table};
+use runi_api::v1::action::Kind;
+use runi_api::v1::{self as api, Action, Plan, Resources, Run, StepLimits};
+use runi_catalog::{Catalog, place};
+use runi_lang::workspace::files::{Role, Scope};
+use runi_lang::workspace::herd::{self, Herd};
+use runi_lang::workspace::manifest::{self, Environment, Manifest, SecretSource};
+use runi_model::document::DocumentVersion;
+use runi_model::graph::Graph;
+use runi_model::interval::IntervalUnit;
+use runi_model::ir::{
+    AlertEvent, DEFAULT_MEMORY, Format, Pipeline, Resources as Needed, SinkNode, is_bucket,
+};
+use runi_model::schedule::{Schedule, Trigger};
+use runi_sbom::{Artifact, ArtifactError};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+pub(crate) const DEPLOYMENTS: Table<Deployment> = Table::new("deployments/");
+pub(crate) const RELEASES: Table<ReleaseRecord> = Table::new("releases/");
+
+pub(crate) fn deployment_key(workspace: &str, environment: &str) -> Key<Deployment> {
+    DEPLOYMENTS.key(&environment_id(workspace, environment))
+}
+
+pub(crate) fn release_table(workspace: &str, environment: &str) -> Table<ReleaseRecord> {
+    RELEASES.with_prefix(&scenario_id(workspace, environment, ""))
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Deployment {
+    version: DocumentVersion<1>,
+    /// The artifact's digest.
+    pub artifact: String,
+    pub workspace: String,
+    pub environment: String,
+    /// The directory or address for all outputs of the environment.
+    pub outputs: Option<String>,
+    pub scenarios: BTreeMap<String, DeployedScenario>,
+}
+
+/// What an artifact declares.
+#[derive(Debug)]
+pub(crate) struct DeclaredState {
+    pub deployment: Deployment,
+    pub herds: BTreeMap<String, Herd>,
+    pub catalog: Catalog,
+    /// Why no agent could run one of its scenarios.
+    pub obstacle: Option<String>,
+}
+
+/// A scenario of a deployment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DeployedScenario {
+    pub herd: String,
+    /// Changes with everything but its schedule and the position in its file.
+    digest: String,
+    pub outputs: Vec<SinkOutput>,
+    /// Its upstream scenarios.
+    pub after: BTreeSet<String>,
+    /// The references of the secrets that it needs, and whether the cluster creates a missing one.
+    pub secrets: BTreeMap<String, bool>,
+    /// The resources that the scenario requests, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resources: Option<Needed>,
+    /// The same for each step with a slice of its own.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    step_resources: BTreeMap<String, Needed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interval: Option<IntervalUnit>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Schedule>,
+    /// With `after=inputs`, the names of the sinks that it reads, by their scenario.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub follows: BTreeMap<String, BTreeSet<String>>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stream: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhooks: Option<FailureWebhooks>,
+}
+
+impl DeployedScenario {
+    /// Whether the cluster keeps it running.
+    pub(crate) fn is_service(&self) -> bool {
+        self.is_stream && self.schedule.is_none()
+    }
+
+    /// Whether both differ only in when they run. The digest covers the interval.
+    fn runs_like(&self, other: &Self) -> bool {
+        *self
+            == Self {
+                interval: self.interval,
+                schedule: self.schedule.clone(),
+                follows: self.follows.clone(),
+                ..other.clone()
+            }
+    }
+}
+
+/// An artifact that was applied.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReleaseRecord {
+    pub artifact: String,
+    pub time: SystemTime,
+    pub by: String,
+    /// By herd.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub approved_by: BTreeMap<String, Vec<String>>,
+    /// `None` unless it comes from a branch that the cluster follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fetched: Option<FetchedCommit>,
+}
+
+/// A commit that the cluster has downloaded and built itself.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FetchedCommit {
+    pub url: String,
+    pub commit: String,
+}
+
+impl DeployedScenario {
+    /// What a job needs that uses these scenarios: all of their secrets, and the resources of the
+    /// largest. `None` if there are none.
+    pub(crate) fn in_one_slice<'d>(
+        scenarios: impl Iterator<Item = &'d Self> + Clone,
+    ) -> Option<Self> {
+        let largest = scenarios.clone().max_by_key(|deployed| {
+            deployed
+                .resources
+                .unwrap_or_default()
+                .memory
+                .unwrap_or(DEFAULT_MEMORY)
+        })?;
+        let secrets = scenarios
+            .flat_map(|deployed| deployed.secrets.clone())
+            .collect();
+        Some(Self {
+            secrets,
+            step_resources: BTreeMap::new(),
+            is_stream: false,
+            ..largest.clone()
+        })
+    }
+
+    /// What the slices of its steps need, and then that of the run.
+    pub(crate) fn slices(&self) -> Vec<Needed> {
+        self.step_resources
+            .values()
+            .copied()
+            .chain([self.resources.unwrap_or_default()])
+            .collect()
+    }
+}
+
+impl DeclaredState {
+    /// Reads what an artifact declares for an environment. The artifact must be verified. `None` if
+    /// it does not have the environment.
+    pub(crate) fn of(
+        artifact: &Artifact,
+        environment: &str,
+    ) -> Result<Option<Self>, ArtifactError> {
+        let Some(pipelines) = artifact.plan(environment)? else {
+            return Ok(None);
+        };
+        Self::with(artifact, environment, &pipelines)
+    }
+
+    /// Like [`Self::of`], with recompiled pipelines.
+    pub(crate) fn with(
+        artifact: &Artifact,
+        environment: &str,
+        pipelines: &[Pipeline],
+    ) -> Result<Option<Self>, ArtifactError> {
+        let files = artifact.files()?;
+        let text = |path: &str| {
+            files
+                .get(path)
+                .map(|bytes| String::from_utf8_lossy(bytes))
+                .unwrap_or_default()
+        };
+        let manifest = manifest::read(manifest::FILE, &text(manifest::FILE)).manifest;
+        if !manifest.environments.contains_key(environment) {
+            return Ok(None);
+        }
+        // An artifact also has the data of tests, which can have any name.
+        let scope = Scope::of(&manifest);
+        let read = files
+            .keys()
+            .filter(|path| scope.role(path) == Some(Role::Herd))
+            .filter_map(|path| herd::read(path, &text(path)).herd);
+        let herds = read.map(|herd| (herd.name.clone(), herd)).collect();
+        let graph = Graph::new(
+            pipelines
+                .iter()
+                .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
+        );
+        let mut followed = followed(pipelines);
+        let scenarios = pipelines.iter().enumerate().map(|(at, pipeline)| {
+            let after = graph
+                .upstream(at)
+                .iter()
+                .filter_map(|writer| Some(pipelines.get(*writer)?.slug.clone()))
+                .collect();
+            let deployed = DeployedScenario {
+                herd: pipeline.herd_in(artifact.name()),
+                digest: digest(pipeline, manifest.environments.get(environment)),
+                outputs: sink_outputs(pipeline, manifest.environments.get(environment)),
+                after,
+                secrets: secrets(pipeline, &manifest, environment),
+                resources: pipeline.resources,
+                step_resources: pipeline.step_resources.clone(),
+                interval: pipeline.interval,
+                schedule: pipeline.schedule.clone(),
+                follows: followed.remove(&at).unwrap_or_default(),
+                is_stream: pipeline.stream.is_some(),
+                webhooks: FailureWebhooks::of(pipeline),
+            };
+            (pipeline.slug.clone(), deployed)
+        });
+        let deployment = Deployment {
+            version: DocumentVersion,
+            artifact: artifact.digest().to_string(),
+            workspace: artifact.name().to_owned(),
+            environment: environment.to_owned(),
+            outputs: manifest
+                .environments
+                .get(environment)
+                .and_then(|environment| environment.outputs.clone()),
+            scenarios: scenarios.collect(),
+        };
+        let catalog = Catalog::new(
+            artifact.name(),
+            environment,
+            deployment.outputs.as_deref(),
+            pipelines,
+        );
+        let obstacle = pipelines.iter().find_map(|pipeline| {
+            let plugin = pipeline.plugins().find(|plugin| matches!(plugin.program, runi_model::ir::Program::Command(_)))?;
+            let why = "is a program, and a cluster does not start programs; build it as a WebAssembly component";
+            Some(format!("`{}` uses the plugin `{}`, which {why}", pipeline.slug, plugin.name))
+        });
+        Ok(Some(Self {
+            deployment,
+            herds,
+            catalog,
+            obstacle,
+        }))
+    }
+}
+
+impl Deployment {
+    /// The scenarios that a plan runs: new, changed and drifted ones, and everything downstream.
+    fn affected(&self, before: Option<&Self>, drifted: &BTreeSet<String>) -> BTreeSet<String> {
+        let is_same = |name: &str, deployed: &DeployedScenario| {
+            before
+                .and_then(|before| before.scenarios.get(name))
+                .is_some_and(|before| before.runs_like(deployed))
+        };
+        let changed = self
+            .scenarios
+            .iter()
+            .filter(|(name, deployed)| !is_same(name, deployed) || drifted.contains(*name))
+            .map(|(name, _)| name.clone())
+            .collect();
+        self.with_downstream(changed)
+    }
+
+    /// The streams that the cluster keeps running.
+    pub(crate) fn services(&self) -> impl Iterator<Item = (&String, &DeployedScenario)> {
+        self.scenarios
+            .iter()
+            .filter(|(_, deployed)| deployed.is_service())
+    }
+
+    /// These scenarios and everything downstream of them.
+    pub(crate) fn with_downstream(&self, mut affected: BTreeSet<String>) -> BTreeSet<String> {
+        loop {
+            let reads = |deployed: &DeployedScenario| {
+                deployed
+                    .after
+                    .iter()
+                    .any(|writer| affected.contains(writer))
+            };
+            let more: Vec<String> = self
+                .scenarios
+                .iter()
+                .filter(|(name, deployed)| !affected.contains(*name) && reads(deployed))
+                .map(|(name, _)| name.clone())
+                .collect();
+            if more.is_empty() {
+                return affected;
+            }
+            affected.extend(more);
+        }
+    }
+
+    /// Names a scenario that needs a secret of another herd.
+    pub(crate) fn foreign_secret(&self) -> Option<String> {
+        self.scenarios.iter().find_map(|(name, deployed)| {
+            let references = deployed.secrets.keys();
+            let foreign = references.filter(|reference| {
+                secret_scope(reference, &deployed.herd)
+                    .is_none_or(|(herd, _)| herd != deployed.herd)
+            });
+            let reference = foreign.into_iter().next()?;
+            Some(format!(
+                "`{name}` is in the herd `{}`, but `{reference}` belongs to another herd",
+                deployed.herd
+            ))
+        })
+    }
+
+    /// Names a new stream that shares an output with a removed one. Its run cannot notice this,
+    /// because it sees only its own state.
+    pub(crate) fn renamed_stream(&self, before: &Self) -> Option<String> {
+        let gone = before
+            .scenarios
+            .iter()
+            .filter(|(name, old)| old.is_stream && !self.scenarios.contains_key(*name));
+        let places: BTreeSet<&String> = gone
+            .flat_map(|(_, old)| &old.outputs)
+            .map(|output| &output.place)
+            .collect();
+        let mut new = self
+            .scenarios
+            .iter()
+            .filter(|(name, new)| new.is_stream && !before.scenarios.contains_key(*name));
+        let (name, _) = new.find(|(_, new)| {
+            new.outputs
+                .iter()
+                .any(|output| places.contains(&output.place))
+        })?;
+        Some(format!(
+            "the new stream `{name}` would start with its oldest records, and add them to the output of a stream that is gone; give it its old \
+             title, or, if it has other rows, first remove the old one alone with `runi apply --remove`"
+        ))
+    }
+
+    /// Diffs this deployment against the current one, which has the given revision.
+    pub(crate) fn plan(
+        &self,
+        before: Option<&Self>,
+        revision: u64,
+        drifted: &BTreeSet<String>,
+    ) -> Plan {
+        let affected = self.affected(before, drifted);
+        let known = |name: &str| before.and_then(|before| before.scenarios.get(name));
+        let action = |kind: Kind, scenario: &str, herd: &str| Action {
+            kind: kind.into(),
+            scenario: scenario.to_owned(),
+            herd: herd.to_owned(),
+        };
+        let mut actions: Vec<Action> = self
+            .scenarios
+            .iter()
+            .filter_map(|(name, deployed)| {
+                let kind = match known(name) {
+                    None => Kind::Add,
+                    Some(before) if !affected.contains(name) => {
+                        (before != deployed).then_some(Kind::Reschedule)?
+                    }
+                    Some(before) if before != deployed => Kind::Change,
+                    Some(_) if drifted.contains(name) => Kind::Heal,
+                    Some(_) => Kind::Run,
+                };
+                Some(action(kind, name, &deployed.herd))
+            })
+            .collect();
+        let unchanged = u32::try_from(self.scenarios.len() - actions.len()).unwrap_or(u32::MAX);
+        let removed = before
+            .iter()
+            .flat_map(|before| &before.scenarios)
+            .filter(|(name, _)| !self.scenarios.contains_key(*name));
+        actions.extend(removed.map(|(name, deployed)| action(Kind::Remove, name, &deployed.herd)));
+        Plan {
+            artifact: self.artifact.clone(),
+            workspace: self.workspace.clone(),
+            environment: self.environment.clone(),
+            revision,
+            actions,
+            unchanged,
+            ..Plan::default()
+        }
+    }
+}
+
+/// [`DeployedScenario::follows`] of each pipeline with `after=inputs`, by its position. A reader of
+/// a table need not run when only the quarantine is written.
+fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> {
+    let sinks: Vec<_> = pipelines
+        .iter()
+        .flat_map(|pipeline| {
+            pipeline
+                .sinks
+                .iter()
+                .map(move |sink| (&pipeline.slug, sink))
+        })
+        .collect();
+    let follows = |pipeline: &Pipeline| {
+        pipeline
+            .schedule
+            .as_ref()
+            .is_some_and(|schedule| schedule.trigger == Trigger::Inputs)
+    };
+    let readers = pipelines.iter().map(|pipeline| {
+        (
+            pipeline.inputs().filter(|_| follows(pipeline)).collect(),
+            Vec::new(),
+        )
+    });
+    let writers = sinks.iter().map(|(_, sink)| {
+        (
+            Vec::new(),
+            [sink.location.path.clone()]
+                .into_iter()
+                .chain(sink.location.partition_files(&sink.partition))
+                .collect(),
+        )
+    });
+    let graph = Graph::new(readers.chain(writers));
+    let mut followed: BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    for at in 0..pipelines.len() {
+        for (writer, sink) in graph
+            .upstream(at)
+            .iter()
+            .filter_map(|node| sinks.get(node.checked_sub(pipelines.len())?))
+        {
+            followed
+                .entry(at)
+                .or_default()
+                .entry((*writer).clone())
+                .or_default()
+                .insert(sink.name.clone());
+        }
+    }
+    followed
+}
+
+/// Decides what a run of a scenario may use, and which parts of this are for its steps.
+pub(crate) fn set_limits(run: &mut Run, deployed: &DeployedScenario, herd: Option<&Herd>) {
+    let quotas = herd.map(|herd| herd.quotas.clone()).unwrap_or_default();
+    let slices = deployed.slices();
+    // The compiler has checked the quotas, but another environment may have lowered them since.
+    let equal =
+        |quota: Option<u64>| vec![quota.unwrap_or(u64::MAX) / slices.len() as u64; slices.len()];
+    let cpu =
+        Needed::divide_cpu(&slices, quotas.cpu_milli).unwrap_or_else(|| equal(quotas.cpu_milli));
+    let memory = Needed::divide_memory(&slices, quotas.memory_bytes)
+        .unwrap_or_else(|| equal(quotas.memory_bytes));
+    let io = quotas
+        .io_bytes
+        .unwrap_or_default()
+        .div_ceil(slices.len() as u64);
+    let mut parts = cpu
+        .into_iter()
+        .zip(memory)
+        .map(|(cpu_milli, memory)| Resources {
+            cpu_milli,
+            memory,
+            io,
+        });
+    run.steps = deployed
+        .step_resources
+        .keys()
+        .zip(&mut parts)
+        .map(|(step, limits)| StepLimits {
+            step: step.clone(),
+            limits: Some(limits),
+        })
+        .collect();
+    run.limits = parts
+        .chain(run.steps.iter().filter_map(|step| step.limits))
+        .reduce(|sum, more| Resources {
+            cpu_milli: sum.cpu_milli.saturating_add(more.cpu_milli),
+            memory: sum.memory.saturating_add(more.memory),
+            io: sum.io.saturating_add(more.io),
+        });
+}
+
+/// Covers everything that a run depends on. The pipeline does not contain the databases and the
+/// location for outputs of its environment.
+fn digest(pipeline: &Pipeline, environment: Option<&Environment>) -> String {
+    // Writing these values to memory cannot fail.
+    let mut value = serde_json::to_value(Pipeline {
+        schedule: None,
+        ..pipeline.clone()
+    })
+    .unwrap_or_default();
+    remove_origins(&mut value);
+    let places = environment.map(|environment| {
+        (
+            &environment.outputs,
+            &environment.connections,
+            &environment.stores,
+        )
+    });
+    let places = serde_json::to_string(&places).unwrap_or_default();
+    blake3::hash(format!("{value}{places}").as_bytes())
+        .to_hex()
+        .to_string()
+}
+
+fn remove_origins(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.remove("origin");
+            fields.values_mut().for_each(remove_origins);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_origins),
+        _ => {}
+    }
+}
+
+/// The keys that a scenario needs, and what its databases and object stores require.
+fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTreeMap<String, bool> {
+    let Some(environment) = manifest.environments.get(environment) else {
+        return BTreeMap::new();
+    };
+    let keys = pipeline.secrets().map(|reference| {
+        (
+            reference.clone(),
+            environment.secret(reference) == Some(SecretSource::Generate),
+        )
+    });
+    let passwords = pipeline
+        .locations()
+        .filter_map(|location| match &location.format {
+            Format::Postgres { connection }
+            | Format::Kafka(runi_model::ir::Topic { connection, .. }) => {
+                environment.connections.get(connection)
+            }
+            Format::Database { connection, .. } => {
+                environment.connections.get(connection.as_ref()?)
+            }
+            _ => None,
+        });
+    let passwords = passwords.flat_map(|connection| connection.secrets());
+    let of_plugins = pipeline
+        .locations()
+        .filter_map(|location| location.plugin_connector())
+        .flat_map(|connector| connector.secrets.values());
+    let has_bucket = pipeline
+        .locations()
+        .map(|location| &location.path)
+        .chain(&environment.outputs)
+        .any(|path| is_bucket(path));
+    let store_secrets = environment.store_secrets().filter(|_| has_bucket);
+    // Passwords are never generated.
+    keys.chain(
+        passwords
+            .chain(store_secrets)
+            .chain(of_plugins)
+            .map(|reference| (reference.clone(), false)),
+    )
+    .collect()
+}
+
+/// The webhooks to notify when a scenario fails.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FailureWebhooks {
+    /// The scenario's title.
+    pub scenario: String,
+    pub addresses: Vec<String>,
+}
+
+impl FailureWebhooks {
+    /// Ignores file targets, which only agents can reach.
+    pub(crate) fn of(pipeline: &Pipeline) -> Option<Self> {
+        let targets = pipeline
+            .alerts
+            .iter()
+            .filter(|alert| matches!(alert.on, AlertEvent::Failure | AlertEvent::Any));
+        let addresses: Vec<String> = targets
+            .filter(|alert| alert.is_webhook())
+            .map(|alert| alert.target.clone())
+            .collect();
+        (!addresses.is_empty()).then(|| Self {
+            scenario: pipeline.scenario.clone(),
+            addresses,
+        })
+    }
+}
+
+/// A sink of a scenario.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SinkOutput {
+    pub sink: String,
+    pub place: String,
+    contract: String,
+    version: String,
+}
+
+fn sink_outputs(pipeline: &Pipeline, environment: Option<&Environment>) -> Vec<SinkOutput> {
+    let output = |sink: &SinkNode| {
+        let contract = sink.contract.as_ref().map(|binding| &binding.contract);
+        SinkOutput {
+            sink: sink.name.clone(),
+            place: place(
+                sink,
+                &pipeline.environment,
+                environment.and_then(|environment| environment.outputs.as_deref()),
+            ),
+            contract: contract
+                .map(|contract| contract.name.clone())
+                .unwrap_or_default(),
+            version: contract
+                .and_then(|contract| contract.version.as_ref())
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+        }
+    };
+    pipeline.sinks.iter().map(output).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deployment(scenarios: &[(&str, &str, &[&str])]) -> Deployment {
+        let deployed = |(name, digest, after): &(&str, &str, &[&str])| {
+            let after = after.iter().map(|name| (*name).to_owned()).collect();
+            (
+                (*name).to_owned(),
+                DeployedScenario {
+                    herd: "shop".to_owned(),
+                    digest: (*digest).to_owned(),
+                    after,
+                    ..DeployedScenario::default()
+                },
+            )
+        };
+        Deployment {
+            version: DocumentVersion,
+            artifact: "sha256:0".to_owned(),
+            workspace: "shop".to_owned(),
+            environment: "dev".to_owned(),
+            outputs: None,
+            scenarios: scenarios.iter().map(deployed).collect(),
+        }
+    }
+
+    #[test]
+    fn a_plan_names_what_is_new_changed_removed_and_read() {
+        let before = deployment(&[
+            ("clean", "1", &[]),
+            ("gone", "1", &[]),
+            ("same", "1", &[]),
+            ("sum", "1", &["clean"]),
+            ("top", "1", &["sum"]),
+        ]);
+        let after = deployment(&[
+            ("clean", "2", &[]),
+            ("new", "1", &[]),
+            ("same", "1", &[]),
+            ("sum", "1", &["clean"]),
+            ("top", "1", &["sum"]),
+        ]);
+        let plan = after.plan(Some(&before), 7, &BTreeSet::new());
+        let actions: Vec<(Kind, &str)> = plan
+            .actions
+            .iter()
+            .map(|action| (action.kind(), action.scenario.as_str()))
+            .collect();
+        assert_eq!(
+            actions,
+            [
+                (Kind::Change, "clean"),
+                (Kind::Add, "new"),
+                (Kind::Run, "sum"),
+                (Kind::Run, "top"),
+                (Kind::Remove, "gone")
+            ]
+        );
+        assert_eq!((plan.revision, plan.unchanged), (7, 1));
+        assert_eq!(after.plan(Some(&after), 8, &BTreeSet::new()).actions, []);
+        let healed = after.plan(Some(&after), 8, &BTreeSet::from(["sum".to_owned()]));
+        assert_eq!(
+            healed.actions.iter().map(Action::kind).collect::<Vec<_>>(),
+            [Kind::Heal, Kind::Run]
+        );
+    }
+}

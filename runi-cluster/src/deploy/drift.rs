@@ -1,0 +1,174 @@
+//! Detects drift between the applied declaration and what has actually run.
+//!
+//! `runi apply` only starts the runs of a new version. Until one of them has succeeded, the outputs
+//! are those of an earlier version, or missing.
+
+use super::deployment::{DEPLOYMENTS, DeclaredState, Deployment};
+use crate::auth::rbac::{HERDS, StoredHerd};
+use crate::store::keys::scenario_id;
+use crate::store::runs::{active_runs, has_ended, latest_key};
+use crate::store::table::{Key, Plain, Table, TableRow};
+use crate::store::{Barn, BarnError, Transaction};
+use prost::Message;
+use runi_api::v1::{self as api, Run};
+use runi_lang::workspace::herd::Herd;
+use std::collections::{BTreeMap, BTreeSet};
+
+const UNPROVEN: Table<String, Plain> = Table::new("unproven/");
+const PAUSED_STREAMS: Table<String, Plain> = Table::new("paused/");
+
+pub(crate) fn paused_key(workspace: &str, environment: &str, scenario: &str) -> Key<String, Plain> {
+    PAUSED_STREAMS.key(&scenario_id(workspace, environment, scenario))
+}
+
+fn key(workspace: &str, environment: &str, scenario: &str) -> Key<String, Plain> {
+    UNPROVEN.key(&scenario_id(workspace, environment, scenario))
+}
+
+/// Stores that this is the first run of a new version of its scenario.
+pub(crate) fn expect(transaction: Transaction, run: &Run) -> Transaction {
+    transaction.put(
+        &key(&run.workspace, &run.environment, &run.scenario),
+        &run.id,
+    )
+}
+
+/// Forgets a scenario that is removed.
+pub(crate) fn forget(
+    transaction: Transaction,
+    deployment: &Deployment,
+    scenario: &str,
+) -> Transaction {
+    transaction.remove(key(
+        &deployment.workspace,
+        &deployment.environment,
+        scenario,
+    ))
+}
+
+/// Whether a run is not older than the first run of the current version. IDs sort by time, unless a
+/// clock was set back.
+fn counts(barn: &Barn, run: &Run, first: &TableRow<String, Plain>) -> Result<bool, BarnError> {
+    let id = run.id.as_bytes();
+    Ok(*id >= first.bytes[..]
+        || latest_key(run)
+            .row(barn)?
+            .is_some_and(|latest| latest.bytes == id))
+}
+
+/// Whether a newer version of its scenario waits for its first success.
+pub(crate) fn is_outdated(barn: &Barn, run: &Run) -> Result<bool, BarnError> {
+    let first = key(&run.workspace, &run.environment, &run.scenario).row(barn)?;
+    first.map_or(Ok(false), |first| Ok(!counts(barn, run, &first)?))
+}
+
+/// Stores that a run has succeeded, unless it is outdated.
+pub(crate) fn mark_succeeded(
+    barn: &Barn,
+    transaction: Transaction,
+    run: &Run,
+) -> Result<Transaction, BarnError> {
+    let key = key(&run.workspace, &run.environment, &run.scenario);
+    // A run whose interval was done before has tried nothing, and has no record.
+    let has_tried = run.interval.is_empty() || !run.record.is_empty();
+    let Some(first) = key.row(barn)?.filter(|_| has_tried) else {
+        return Ok(transaction);
+    };
+    Ok(if counts(barn, run, &first)? {
+        transaction.require(&key, first.revision).remove(key)
+    } else {
+        transaction
+    })
+}
+
+/// The scenarios whose current version has never succeeded, and has no run that could still do so.
+pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<String>, BarnError> {
+    let Deployment {
+        workspace,
+        environment,
+        ..
+    } = deployment;
+    let table = UNPROVEN.with_prefix(&scenario_id(workspace, environment, ""));
+    let mut drifted = BTreeSet::new();
+    let unproven = table.rows(barn)?;
+    let queue = if unproven.is_empty() {
+        Vec::new()
+    } else {
+        active_runs(barn)?
+    };
+    let waiting = queue
+        .iter()
+        .map(|(run, _)| run)
+        .filter(|run| run.workspace == *workspace && run.environment == *environment);
+    // A schedule that keeps trying must not hide that nothing succeeds.
+    let waiting: BTreeSet<&str> = waiting
+        .filter(|run| !has_ended(run) && run.due.is_none() && !run.job().is_some())
+        .map(|run| run.scenario.as_str())
+        .collect();
+    for entry in unproven {
+        let scenario = entry.id().to_owned();
+        let is_paused = stream_paused_by(barn, workspace, environment, &scenario)?.is_some();
+        // A run may have succeeded just now.
+        if !is_paused
+            && !waiting.contains(scenario.as_str())
+            && table.key(&scenario).row(barn)?.is_some()
+        {
+            drifted.insert(scenario);
+        }
+    }
+    Ok(drifted)
+}
+
+/// The tombstone of a removed herd. It reserves the name, so that no other workspace inherits its
+/// secrets and logs.
+pub(crate) fn retired(workspace: &str, name: &str) -> StoredHerd {
+    StoredHerd {
+        workspace: workspace.to_owned(),
+        herd: Herd {
+            name: name.to_owned(),
+            ..Herd::default()
+        },
+    }
+}
+
+/// The herds that a workspace does not declare any more, with their revisions. A herd stays while
+/// another environment has scenarios in it.
+pub(crate) fn undeclared_herds(
+    barn: &Barn,
+    declared: &DeclaredState,
+) -> Result<BTreeMap<String, u64>, BarnError> {
+    let wanted = &declared.deployment;
+    let mut undeclared = BTreeMap::new();
+    for entry in HERDS.rows(barn)? {
+        let stored: StoredHerd = entry.decode()?;
+        let name = &stored.herd.name;
+        if stored.workspace == wanted.workspace
+            && !declared.herds.contains_key(name)
+            && stored != retired(&stored.workspace, name)
+        {
+            undeclared.insert(stored.herd.name, entry.revision);
+        }
+    }
+    if !undeclared.is_empty() {
+        for other in DEPLOYMENTS.values(barn)? {
+            if other.workspace == wanted.workspace && other.environment != wanted.environment {
+                undeclared.retain(|name, _| {
+                    other
+                        .scenarios
+                        .values()
+                        .all(|deployed| deployed.herd != *name)
+                });
+            }
+        }
+    }
+    Ok(undeclared)
+}
+
+pub(crate) fn stream_paused_by(
+    barn: &Barn,
+    workspace: &str,
+    environment: &str,
+    name: &str,
+) -> Result<Option<String>, BarnError> {
+    paused_key(workspace, environment, name).value(barn)
+}

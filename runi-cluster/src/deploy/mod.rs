@@ -1,0 +1,9 @@
+//! What the cluster should run: artifacts, deployments, approvals, overrides, drift and Git
+//! sources.
+
+pub(crate) mod approvals;
+pub(crate) mod artifacts;
+pub(crate) mod deployment;
+pub(crate) mod drift;
+pub(crate) mod git;
+pub(crate) mod overrides;

@@ -1,0 +1,160 @@
+//! Removes the local node from its cluster. The node authenticates with mTLS, so no account is
+//! needed.
+
+use super::error::NodeError;
+use super::local_node::{self, LocalNode, RESPONSE_TIMEOUT, STORE_DIRECTORY};
+use crate::store::tls::{CertificateAuthority, NodeIdentity};
+use runi_api::v1::LeaveRequest;
+use runi_api::v1::agents_client::AgentsClient;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tonic::{Code, Status};
+
+/// Marks a node that was told to leave. Otherwise its empty directory would bootstrap a new
+/// cluster.
+const LEAVE_MARKER: &str = "leaving";
+/// The file that each process locks while it uses the directory.
+const LOCK: &str = "lock";
+/// How long to retry while the cluster is unreachable.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Whether the node was told to leave after it last joined.
+#[must_use]
+pub fn is_leaving(directory: &Path) -> bool {
+    directory.join(LEAVE_MARKER).exists()
+}
+
+fn lock_file(directory: &Path) -> io::Result<File> {
+    File::options()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(directory.join(LOCK))
+}
+
+/// Takes a shared lock that keeps [`leave`] from deleting the directory's files until it is
+/// dropped.
+///
+/// # Errors
+/// When the directory cannot be used.
+pub fn occupy(directory: &Path) -> io::Result<File> {
+    let file = lock_file(directory)?;
+    file.lock_shared()?;
+    Ok(file)
+}
+
+/// Drains the local node, removes it from the cluster, and deletes its keys and its replica.
+/// Returns the node name. `waiting` is called whenever the number of remaining runs changes.
+///
+/// # Errors
+/// When the cluster does not respond or needs this server, or when the directory cannot be used.
+pub async fn leave(directory: &Path, waiting: impl FnMut(u64)) -> Result<String, NodeError> {
+    let node =
+        LocalNode::read(directory)?.ok_or_else(|| NodeError::NotJoined(directory.to_owned()))?;
+    let identity = match node.raft_id {
+        Some(_) => CertificateAuthority::open(directory, false)?.issue(
+            &node.name,
+            &node.serial,
+            true,
+            &[],
+        )?,
+        None => local_node::agent_identity(directory, &node)?,
+    };
+    File::create(directory.join(LEAVE_MARKER))?.sync_all()?;
+    ask(&identity, directory, waiting).await?;
+    // The process of this node ends as soon as the cluster rejects it.
+    let lock = lock_file(directory)?;
+    tokio::task::block_in_place(|| lock.lock())?;
+    forget(directory)?;
+    Ok(node.name)
+}
+
+/// Asks the servers in turn, until the node is removed.
+async fn ask(
+    identity: &NodeIdentity,
+    directory: &Path,
+    mut waiting: impl FnMut(u64),
+) -> Result<(), NodeError> {
+    let (mut answered, mut told, mut failures) = (Instant::now(), 0, 0);
+    loop {
+        // The servers may change while the runs continue.
+        let addresses = LocalNode::read(directory)?
+            .map(|node| node.addresses)
+            .unwrap_or_default();
+        let response = match addresses.get(failures % addresses.len().max(1)) {
+            Some(address) => call(identity, address).await,
+            None => Err(Status::unavailable("this node knows no servers")),
+        };
+        match response {
+            Ok(0) => return Ok(()),
+            Ok(runs) => {
+                answered = Instant::now();
+                if std::mem::replace(&mut told, runs) != runs {
+                    waiting(runs);
+                }
+            }
+            // It is removed already. Only the leader says this.
+            Err(status) if status.code() == Code::PermissionDenied => return Ok(()),
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                std::fs::remove_file(directory.join(LEAVE_MARKER))?;
+                return Err(NodeError::LeaveRejected(status));
+            }
+            Err(status) if answered.elapsed() > LEAVE_TIMEOUT => {
+                return Err(NodeError::LeaveTimedOut(status));
+            }
+            Err(_) => failures += 1,
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn call(identity: &NodeIdentity, address: &str) -> Result<u64, Status> {
+    let mut client = AgentsClient::new(
+        identity
+            .channel(address)
+            .map_err(|error| Status::unavailable(error.to_string()))?,
+    );
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.leave(LeaveRequest {})).await;
+    Ok(response
+        .map_err(|_| Status::unavailable(format!("`{address}` does not answer")))??
+        .into_inner()
+        .runs)
+}
+
+/// Deletes the files that came from the cluster, and nothing else.
+fn forget(directory: &Path) -> io::Result<()> {
+    // The file of the node is the first. Without it, the rest is never used again.
+    for name in [
+        local_node::FILE,
+        local_node::AGENT_FILE,
+        "authority.key",
+        "authority.pem",
+        crate::auth::vault::FILE,
+        STORE_DIRECTORY,
+    ] {
+        let path = directory.join(name);
+        match if path.is_dir() {
+            std::fs::remove_dir_all(path)
+        } else {
+            std::fs::remove_file(path)
+        } {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Prepares the directory of a node that has left, after another cluster has accepted it.
+pub(crate) fn reset_after_leaving(directory: &Path) -> io::Result<()> {
+    if is_leaving(directory) {
+        // It may have been stopped while it removed its files.
+        forget(directory)?;
+        std::fs::remove_file(directory.join(LEAVE_MARKER))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,417 @@
+//! The node registry, and the server side of joining a cluster.
+//!
+//! A server's join token is single-use, because it grants the CA key and the root key. An agent's
+//! join token can be reused until it expires.
+
+use crate::auth::audit::record;
+use crate::auth::vault::{Vault, random};
+use crate::store::table::{Key, Table, TableRow};
+use crate::store::tls::{CertificateAuthority, PeerIdentity};
+use crate::store::{Barn, BarnError, Transaction, format};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use runi_api::v1::{Certificate, JoinRequest, JoinResponse, ServerKeys};
+use runi_api::{JoinToken, secure_channel};
+use runi_model::name::slug;
+use runi_state::create_private_file;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tonic::Status;
+use uuid::Uuid;
+
+pub(crate) const NODES: Table<NodeRecord> = Table::new("nodes/");
+const JOIN_TOKENS: Table<JoinTokenRecord> = Table::new("join_tokens/");
+
+/// How long a join token is valid.
+const JOIN_TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
+
+/// The next Raft id. Ids are never reused.
+const NEXT_RAFT_ID: Key<u64> = Key::new("next-raft-id");
+
+/// A node as the cluster knows it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct NodeRecord {
+    /// The Raft id. `None` for agent-only nodes.
+    pub raft_id: Option<u64>,
+    pub serial: String,
+    /// The key of the join token with which it has joined, and the hash of its attempt.
+    pub join_token: String,
+    /// Whose scenarios it may run. Empty means all herds.
+    pub herds: BTreeSet<String>,
+    /// Whether it starts no more runs.
+    #[serde(default)]
+    pub is_drained: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct JoinTokenRecord {
+    only_agent: bool,
+    herds: BTreeSet<String>,
+    /// The server that has joined with it. No other one can, because servers get the cluster's
+    /// keys.
+    used_by: Option<String>,
+    /// The only node that can join with it.
+    #[serde(default)]
+    only_for: Option<String>,
+}
+
+fn join_token_key(secret: &str) -> Key<JoinTokenRecord> {
+    JOIN_TOKENS.key(&blake3::hash(secret.as_bytes()).to_hex())
+}
+
+/// The nodes that belong to the cluster, and the join tokens that admit new ones.
+#[derive(Clone)]
+pub(crate) struct NodeRegistry {
+    pub(super) barn: Barn,
+    pub(super) authority: Arc<CertificateAuthority>,
+    pub(super) vault: Arc<Vault>,
+}
+
+impl NodeRegistry {
+    pub(crate) fn new(barn: Barn, authority: Arc<CertificateAuthority>, vault: Arc<Vault>) -> Self {
+        Self {
+            barn,
+            authority,
+            vault,
+        }
+    }
+
+    /// Creates a join token.
+    pub(crate) async fn create_join_token(
+        &self,
+        only_agent: bool,
+        herds: BTreeSet<String>,
+        by: &str,
+    ) -> Result<JoinToken, BarnError> {
+        let (transaction, join_token, _) = self.join_token(
+            &JoinTokenRecord {
+                only_agent,
+                herds,
+                used_by: None,
+                only_for: None,
+            },
+            JOIN_TOKEN_TTL,
+        )?;
+        self.barn
+            .commit(record(transaction, by, "created a join token")?)
+            .await?;
+        Ok(join_token)
+    }
+
+    /// A join token for the agent with this name, the transaction that stores it, and its key.
+    pub(crate) fn join_token_for(
+        &self,
+        name: &str,
+        valid: Duration,
+    ) -> Result<(Transaction, JoinToken, String), BarnError> {
+        let stored = JoinTokenRecord {
+            only_agent: true,
+            herds: BTreeSet::new(),
+            used_by: None,
+            only_for: Some(name.to_owned()),
+        };
+        self.join_token(&stored, valid.min(JOIN_TOKEN_TTL))
+    }
+
+    fn join_token(
+        &self,
+        stored: &JoinTokenRecord,
+        valid: Duration,
+    ) -> Result<(Transaction, JoinToken, String), BarnError> {
+        let secret = URL_SAFE_NO_PAD.encode(*random::<24>()?);
+        let (key, lease) = (join_token_key(&secret), Uuid::new_v4().to_string());
+        let transaction = Transaction::default().try_put(&key, stored)?.grant(
+            &lease,
+            SystemTime::now() + valid,
+            [&key],
+        );
+        let addresses = self.barn.servers().addresses.into_values().collect();
+        Ok((
+            transaction,
+            JoinToken {
+                addresses,
+                authority: self.authority.certificate.clone(),
+                secret,
+            },
+            key.into(),
+        ))
+    }
+
+    pub(crate) async fn revoke_join_tokens(&self, by: &str) -> Result<(), BarnError> {
+        self.barn.catch_up().await?;
+        let join_tokens = JOIN_TOKENS.rows(&self.barn)?;
+        let removal = join_tokens
+            .into_iter()
+            .fold(Transaction::default(), |removal, join_token| {
+                removal.remove(join_token.key)
+            });
+        self.barn
+            .commit(record(removal, by, "revoked all join tokens for nodes")?)
+            .await
+            .map(drop)
+    }
+
+    /// Accepts a node with a valid join token.
+    pub(crate) async fn admit(&self, request: &JoinRequest) -> Result<JoinResponse, Status> {
+        self.barn.catch_up().await?;
+        let join_token_key = join_token_key(&request.secret);
+        let found = join_token_key.get_leased(&self.barn)?;
+        let (join_token, invited, _) = found.ok_or_else(|| {
+            Status::permission_denied("the join token has expired, or was revoked; `runi cluster join-token` creates another one")
+        })?;
+        check_join_request(request, &join_token)?;
+
+        let key = NODES.key(&request.name);
+        let known = key.get(&self.barn)?.map(|(known, _)| known);
+        let taken = || {
+            let message = format!(
+                "the cluster already has a node `{0}`; use `--name`, or first `runi cluster remove {0}`",
+                request.name
+            );
+            Status::already_exists(message)
+        };
+        let takes_part = |known: &NodeRecord| {
+            known
+                .raft_id
+                .is_some_and(|id| self.barn.servers().addresses.contains_key(&id))
+        };
+        let attempt = format!(
+            "{join_token_key}/{}",
+            blake3::hash(request.attempt.as_bytes())
+        );
+        let node = match known {
+            // This is a retry after a lost response.
+            Some(known)
+                if known.join_token == attempt
+                    && !request.attempt.is_empty()
+                    && !takes_part(&known) =>
+            {
+                known
+            }
+            Some(_) => return Err(taken()),
+            None => {
+                if let Some(other) = &join_token.used_by {
+                    let message = format!(
+                        "`{other}` has used this token; `runi cluster join-token` creates one for each server"
+                    );
+                    return Err(Status::permission_denied(message));
+                }
+                let raft_id = if join_token.only_agent {
+                    None
+                } else {
+                    Some(self.next_raft_id().await?)
+                };
+                let serial = Uuid::new_v4().to_string();
+                let node = NodeRecord {
+                    raft_id,
+                    serial,
+                    join_token: attempt,
+                    herds: join_token.herds.clone(),
+                    is_drained: false,
+                };
+                let mut transaction = Transaction::default()
+                    .require(&key, 0)
+                    .try_put(&key, &node)?;
+                if join_token.only_for.is_some() {
+                    // The cluster may give up on it at this moment.
+                    transaction = transaction.require(&join_token_key, invited);
+                }
+                if raft_id.is_some() {
+                    let used = JoinTokenRecord {
+                        used_by: Some(request.name.clone()),
+                        ..join_token
+                    };
+                    transaction = transaction
+                        .require(&join_token_key, invited)
+                        .try_put(&join_token_key, &used)?;
+                }
+                let transaction = record(transaction, &request.name, "joined the cluster")?;
+                if !self.barn.commit(transaction).await?.committed {
+                    return Err(taken());
+                }
+                node
+            }
+        };
+        let NodeRecord {
+            raft_id, serial, ..
+        } = node;
+        let certificate = self
+            .authority
+            .issue(&request.name, &serial, raft_id.is_some(), &[])?
+            .to_certificate();
+        Ok(JoinResponse {
+            serial,
+            certificate: certificate.certificate,
+            key: certificate.key,
+            addresses: self.barn.servers().addresses.into_values().collect(),
+            server: raft_id.map(|id| ServerKeys {
+                id,
+                authority_key: self.authority.key.clone(),
+                secrets_key: self.vault.root_key().to_vec().into(),
+            }),
+        })
+    }
+
+    /// The names of the nodes that start no more runs.
+    pub(crate) fn drained(&self) -> Result<BTreeSet<String>, BarnError> {
+        let nodes = NODES.rows(&self.barn)?;
+        let is_drained =
+            |entry: &&TableRow<NodeRecord>| entry.decode().is_ok_and(|node| node.is_drained);
+        Ok(nodes
+            .iter()
+            .filter(is_drained)
+            .map(|entry| entry.id().to_owned())
+            .collect())
+    }
+
+    /// The names of all nodes.
+    pub(crate) fn node_names(&self) -> Result<Vec<String>, BarnError> {
+        Ok(NODES
+            .rows(&self.barn)?
+            .iter()
+            .map(|entry| entry.id().to_owned())
+            .collect())
+    }
+
+    /// The names of the servers whose disks are full.
+    pub(crate) fn full_nodes(&self) -> Result<BTreeSet<String>, BarnError> {
+        let full = self.barn.full_servers();
+        if full.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        Ok(self
+            .server_names()?
+            .into_iter()
+            .filter(|(id, _)| full.contains(id))
+            .map(|(_, name)| name)
+            .collect())
+    }
+
+    /// Drains a node, or makes it schedulable again.
+    pub(crate) async fn drain(&self, name: &str, is_drained: bool, by: &str) -> Result<(), Status> {
+        let key = NODES.key(&name);
+        let (node, revision) = self.known_node(name)?;
+        let node = NodeRecord { is_drained, ..node };
+        let action = format!(
+            "{} `{name}`",
+            if is_drained {
+                "drained"
+            } else {
+                "ended the drain of"
+            }
+        );
+        let change = record(
+            Transaction::default()
+                .require(&key, revision)
+                .try_put(&key, &node)?,
+            by,
+            action,
+        )?;
+        match self.barn.commit(change).await?.committed {
+            true => Ok(()),
+            false => Err(Status::aborted(format!(
+                "`{name}` was changed at the same time; try again"
+            ))),
+        }
+    }
+
+    /// Whether the owner of a certificate is still a part of the cluster.
+    pub(crate) fn is_known(&self, owner: &PeerIdentity) -> bool {
+        let Some(name) = &owner.node else {
+            return false;
+        };
+        NODES
+            .get(&self.barn, &name)
+            .is_ok_and(|known| known.is_some_and(|(known, _)| known.serial == owner.serial))
+    }
+
+    /// The herds whose scenarios an agent runs: those that it offers, as far as it may run them.
+    pub(crate) fn herds_of(
+        &self,
+        agent: &str,
+        offered: Vec<String>,
+    ) -> Result<Vec<String>, BarnError> {
+        let known = NODES.get(&self.barn, &agent)?;
+        let allowed = known.map(|(known, _)| known.herds).unwrap_or_default();
+        let is_offered = |herd: &String| {
+            offered
+                .iter()
+                .any(|offered| offered == herd || offered == "*")
+        };
+        Ok(if allowed.is_empty() {
+            offered
+        } else {
+            allowed.into_iter().filter(is_offered).collect()
+        })
+    }
+
+    /// A new certificate for an agent.
+    pub(crate) fn renew(&self, agent: &str) -> Result<Certificate, Status> {
+        let known = NODES.get(&self.barn, &agent)?;
+        let (known, _) = known.ok_or_else(|| Status::permission_denied("the node was removed"))?;
+        Ok(self
+            .authority
+            .issue(agent, &known.serial, false, &[])?
+            .to_certificate())
+    }
+
+    /// The names of the servers by id.
+    pub(crate) fn server_names(&self) -> Result<BTreeMap<u64, String>, BarnError> {
+        let nodes = NODES.rows(&self.barn)?;
+        let named = nodes.iter().filter_map(|entry| {
+            let id = entry.decode().ok()?.raft_id?;
+            Some((id, entry.id().to_owned()))
+        });
+        Ok(named.collect())
+    }
+
+    pub(crate) async fn next_raft_id(&self) -> Result<u64, BarnError> {
+        loop {
+            // The first server has the id 1.
+            let (next, revision) = NEXT_RAFT_ID.get(&self.barn)?.unwrap_or((2, 0));
+            let transaction = Transaction::default()
+                .require(NEXT_RAFT_ID, revision)
+                .try_put(&NEXT_RAFT_ID, &(next + 1))?;
+            if self.barn.commit(transaction).await?.committed {
+                return Ok(next);
+            }
+        }
+    }
+}
+
+/// Checks the role and the name of a joining node against its token.
+fn check_join_request(request: &JoinRequest, join_token: &JoinTokenRecord) -> Result<(), Status> {
+    if request.server == join_token.only_agent {
+        let (made, command) = if request.server {
+            ("nodes that only run scenarios", "cluster agent")
+        } else {
+            ("servers", "up")
+        };
+        let join = if request.server {
+            "runi cluster join --agent"
+        } else {
+            "runi cluster join"
+        };
+        return Err(Status::invalid_argument(format!(
+            "the token is for {made}; use `runi {command} --join` or `{join}`"
+        )));
+    }
+    if slug(&request.name) != request.name || request.name.is_empty() {
+        return Err(Status::invalid_argument(
+            "the name of a node has small letters, digits and `-`",
+        ));
+    }
+    if let Some(name) = join_token
+        .only_for
+        .as_ref()
+        .filter(|name| **name != request.name)
+    {
+        return Err(Status::permission_denied(format!(
+            "the token is only for the node `{name}`; use `--name {name}`"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Node removal, requested by an administrator or by the node itself.
+
+use super::registry::{NODES, NodeRecord, NodeRegistry};
+use crate::auth::audit::record;
+use crate::store::Transaction;
+use crate::store::runs::{active_runs, reserved};
+use runi_api::v1::run::State;
+use std::time::{Duration, Instant};
+use tonic::Status;
+
+/// How long the other servers may take to respond. A new leader has not heard from all of them yet.
+const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl NodeRegistry {
+    pub(crate) fn known_node(&self, name: &str) -> Result<(NodeRecord, u64), Status> {
+        NODES
+            .get(&self.barn, &name)?
+            .ok_or_else(|| Status::not_found(format!("the cluster has no node `{name}`")))
+    }
+
+    /// The Raft id of a server, after checking that a quorum remains without it.
+    async fn removable_server(&self, name: &str, node: &NodeRecord) -> Result<Option<u64>, Status> {
+        // A server that has joined but never started is not there yet.
+        let Some(id) = node
+            .raft_id
+            .filter(|id| self.barn.servers().addresses.contains_key(id))
+        else {
+            return Ok(None);
+        };
+        if self.barn.servers().addresses.len() < 2 {
+            return Err(Status::failed_precondition(
+                "this is the only server, so the state of the cluster would be lost",
+            ));
+        }
+        let start = Instant::now();
+        // A membership change that loses the quorum cannot be undone.
+        while !self.barn.has_quorum_without(id).await? {
+            self.barn.catch_up().await?;
+            if start.elapsed() > QUORUM_CHECK_TIMEOUT {
+                let next = "first start or remove those that `runi cluster status` marks";
+                return Err(Status::failed_precondition(format!(
+                    "without `{name}`, too few servers could store changes; {next}"
+                )));
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Ok(Some(id))
+    }
+
+    /// Removes a node from the registry and the Raft group. The caller disconnects its agent.
+    pub(crate) async fn remove_node(&self, name: &str, by: &str) -> Result<(), Status> {
+        self.barn.catch_up().await?;
+        if let Some(id) = self
+            .removable_server(name, &self.known_node(name)?.0)
+            .await?
+        {
+            // A leader that removed itself could not update the registry afterwards.
+            if id == self.barn.servers().own {
+                self.barn.transfer_leadership().await;
+                return Err(Status::unavailable(
+                    "another server has to become the leader first; try again",
+                ));
+            }
+            self.barn.remove(id).await?;
+        }
+        let removal = Transaction::default().remove(NODES.key(&name));
+        self.barn
+            .commit(record(removal, by, format!("removed the node `{name}`"))?)
+            .await?;
+
+        Ok(())
+    }
+
+    /// Drains a node, and removes it if its runs have ended. Returns how many have not.
+    pub(crate) async fn release(&self, name: &str) -> Result<usize, Status> {
+        self.barn.catch_up().await?;
+        let (node, _) = self.known_node(name)?;
+        if !node.is_drained {
+            // A node that has to stay continues its work.
+            self.removable_server(name, &node).await?;
+            self.drain(name, true, name).await?;
+        }
+        let queue = active_runs(&self.barn)?;
+        let is_here = |run| reserved(run).any(|(agent, _)| agent == name);
+        let runs = queue
+            .iter()
+            .filter(|(run, _)| run.state() == State::Running && is_here(run))
+            .count();
+        if runs == 0 {
+            self.remove_node(name, name).await?;
+        }
+        Ok(runs)
+    }
+}

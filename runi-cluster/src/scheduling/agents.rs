@@ -1,0 +1,195 @@
+//! The agents connected to the leader. This state is in memory only; agents reconnect after an
+//! election.
+
+use super::placement::{AgentNode, PlacementRequest, ResourceAmount};
+use runi_api::v1::{Agent, Attempt, Order, RegisterRequest, Resources, Run, Start, order};
+use runi_model::lock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+use tokio::sync::{Notify, mpsc};
+use tonic::Status;
+
+/// Orders that an agent has not received yet.
+const MAX_PENDING_ORDERS: usize = 1024;
+
+struct AgentConnection {
+    offer: RegisterRequest,
+    orders: mpsc::Sender<Result<Order, Status>>,
+    /// The runs that it has, as far as this server knows, with the number of the attempt.
+    runs: BTreeSet<(String, u32)>,
+}
+
+#[derive(Default)]
+pub(crate) struct AgentPool {
+    connected: Mutex<BTreeMap<String, AgentConnection>>,
+    /// Since when agents with runs are missing.
+    missing: Mutex<BTreeMap<String, Instant>>,
+    /// The runs for which the last round has looked for an agent.
+    ready: Mutex<Vec<PlacementRequest>>,
+    /// Wakes the controller.
+    pub changed: Arc<Notify>,
+}
+
+impl AgentPool {
+    /// Adds an agent, and returns its orders.
+    pub(crate) fn connect(&self, offer: RegisterRequest) -> mpsc::Receiver<Result<Order, Status>> {
+        let (orders, receiver) = mpsc::channel(MAX_PENDING_ORDERS);
+        lock(&self.missing).remove(&offer.name);
+        let runs = offer
+            .active
+            .iter()
+            .map(|attempt| (attempt.run.clone(), attempt.number))
+            .collect();
+        lock(&self.connected).insert(
+            offer.name.clone(),
+            AgentConnection {
+                offer,
+                orders,
+                runs,
+            },
+        );
+        self.changed.notify_one();
+        receiver
+    }
+
+    /// The id of the data directory that an agent has for a herd.
+    pub(crate) fn directory(&self, name: &str, herd: &str) -> Option<String> {
+        let connected = lock(&self.connected);
+        let directories = &connected.get(name)?.offer.directories;
+        directories
+            .get(herd)
+            .or_else(|| directories.get("*"))
+            .cloned()
+    }
+
+    pub(crate) fn disconnect(&self, name: &str) {
+        lock(&self.connected).remove(name);
+    }
+
+    /// Closes all connections, because another server leads now.
+    pub(crate) fn disconnect_all(&self) {
+        lock(&self.connected).clear();
+        lock(&self.missing).clear();
+    }
+
+    /// Queues an order. Returns `false` if the agent is disconnected or its queue is full.
+    pub(crate) fn send(&self, name: &str, order: Order) -> bool {
+        let mut connected = lock(&self.connected);
+        let Some(agent) = connected.get_mut(name) else {
+            return false;
+        };
+        if let Some(order::Order::Start(Start { run: Some(run), .. })) = &order.order {
+            agent.runs.insert((run.id.clone(), run.attempt));
+        }
+        agent.orders.try_send(Ok(order)).is_ok()
+    }
+
+    /// Tells the agent of a run to stop the current attempt.
+    pub(crate) fn cancel(&self, run: &Run) {
+        let attempt = Attempt {
+            run: run.id.clone(),
+            number: run.attempt,
+        };
+        self.send(
+            &run.agent,
+            Order {
+                order: Some(order::Order::Cancel(attempt)),
+            },
+        );
+    }
+
+    /// Whether the assigned agent received the run. Assumed true while the agent is disconnected.
+    pub(crate) fn knows(&self, run: &Run) -> bool {
+        lock(&self.connected)
+            .get(&run.agent)
+            .is_none_or(|agent| agent.runs.contains(&(run.id.clone(), run.attempt)))
+    }
+
+    /// Forgets a run that has ended.
+    pub(crate) fn forget(&self, agent: &str, attempt: &Attempt) {
+        if let Some(agent) = lock(&self.connected).get_mut(agent) {
+            agent.runs.remove(&(attempt.run.clone(), attempt.number));
+        }
+    }
+
+    pub(crate) fn send_to_all(&self, order: &Order) {
+        for agent in lock(&self.connected).values() {
+            let _ = agent.orders.try_send(Ok(order.clone()));
+        }
+    }
+
+    /// For how long an agent has been missing. `None` if it is connected.
+    pub(crate) fn missing_since(&self, name: &str) -> Option<Instant> {
+        if lock(&self.connected)
+            .get(name)
+            .is_some_and(|agent| !agent.orders.is_closed())
+        {
+            return None;
+        }
+        Some(
+            *lock(&self.missing)
+                .entry(name.to_owned())
+                .or_insert_with(Instant::now),
+        )
+    }
+
+    pub(crate) fn ready(&self) -> Vec<PlacementRequest> {
+        lock(&self.ready).clone()
+    }
+
+    pub(crate) fn set_ready(&self, requests: Vec<PlacementRequest>) {
+        *lock(&self.ready) = requests;
+    }
+
+    /// The connected agents.
+    pub(crate) fn nodes(
+        &self,
+        drained: &BTreeSet<String>,
+        full: &BTreeSet<String>,
+    ) -> Vec<AgentNode> {
+        let connected = lock(&self.connected);
+        let open = connected
+            .iter()
+            .filter(|(_, agent)| !agent.orders.is_closed());
+        let node = |(name, agent): (&String, &AgentConnection)| AgentNode {
+            name: name.clone(),
+            capacity: ResourceAmount::of(agent.offer.capacity),
+            taints: agent.offer.taints.iter().cloned().collect(),
+            labels: agent.offer.labels.clone().into_iter().collect(),
+            herds: agent.offer.herds.clone(),
+            is_strict: agent.offer.unenforced.is_empty(),
+            is_drained: drained.contains(name),
+            is_full: full.contains(name),
+            is_reachable: !agent.offer.address.is_empty(),
+        };
+        open.map(node).collect()
+    }
+
+    /// The agents that have connected since this server leads, and the others in `used`.
+    pub(crate) fn list(
+        &self,
+        used: &BTreeMap<String, Resources>,
+        drained: &BTreeSet<String>,
+    ) -> Vec<Agent> {
+        let agent = |(name, agent): (&String, &AgentConnection)| Agent {
+            name: name.clone(),
+            connected: !agent.orders.is_closed(),
+            capacity: agent.offer.capacity,
+            used: Some(used.get(name).cloned().unwrap_or_default()),
+            unenforced: agent.offer.unenforced.clone(),
+            labels: agent.offer.labels.clone(),
+            herds: agent.offer.herds.clone(),
+            taints: agent.offer.taints.clone(),
+            drained: drained.contains(name),
+        };
+        let connected = lock(&self.connected);
+        let missing = used.keys().filter(|name| !connected.contains_key(*name));
+        let missing = missing.map(|name| Agent {
+            name: name.clone(),
+            used: used.get(name).copied(),
+            ..Agent::default()
+        });
+        connected.iter().map(agent).chain(missing).collect()
+    }
+}

@@ -1,0 +1,93 @@
+//! Sends failure alerts on behalf of runs that were killed or never started.
+
+use super::run_manager::RunManager;
+use crate::auth::rbac::find_herd;
+use crate::deploy::deployment::{FailureWebhooks, deployment_key};
+use crate::store::BarnError;
+use runi_api::v1::Run;
+use runi_api::v1::run::State;
+use runi_lang::workspace::herd::Network;
+use runi_model::ir::AlertEvent;
+use runi_model::record::{Alert, RunRecord, RunStatus};
+use runi_telemetry::Cause;
+use url::Url;
+
+impl RunManager {
+    /// Call this once for a run that has ended. `attempt` is why its last attempt has ended, if it
+    /// had one. No run waits for the requests.
+    pub(crate) fn alert(&self, run: &Run, attempt: Option<Cause>) -> Result<(), BarnError> {
+        let has_reported = || {
+            serde_json::from_str::<RunRecord>(&run.record)
+                .is_ok_and(|record| record.status == RunStatus::Failed)
+        };
+        if run.state() != State::Failed
+            || matches!(attempt, Some(Cause::Error | Cause::Check))
+            || has_reported()
+        {
+            return Ok(());
+        }
+        let deployment = deployment_key(&run.workspace, &run.environment).get(&self.barn)?;
+        let deployed =
+            deployment.and_then(|(mut deployment, _)| deployment.scenarios.remove(&run.scenario));
+        let Some(FailureWebhooks {
+            scenario,
+            mut addresses,
+        }) = deployed
+            .filter(|deployed| deployed.herd == run.herd)
+            .and_then(|deployed| deployed.webhooks)
+        else {
+            return Ok(());
+        };
+        // Apply the herd's network policy, to prevent server-side request forgery.
+        let network = find_herd(&self.barn, &run.herd)?
+            .map(|stored| stored.herd.isolation.network)
+            .unwrap_or_default();
+        addresses.retain(|address| allows(&network, address));
+        let (at, messages) = (
+            run.ended.unwrap_or_default().to_string(),
+            std::slice::from_ref(&run.reason),
+        );
+        let alert = Alert {
+            run_id: &run.id,
+            scenario: &scenario,
+            environment: &run.environment,
+            on: AlertEvent::Failure.as_str(),
+            at: &at,
+            messages,
+        };
+        let (body, id) = (
+            serde_json::to_string(&alert).unwrap_or_default(),
+            run.id.clone(),
+        );
+        tokio::task::spawn_blocking(move || {
+            for address in addresses {
+                if let Err(error) = runi_http::post_webhook(&address, &body) {
+                    tracing::warn!(run = id, %error, "cannot send an alert");
+                }
+            }
+        });
+        Ok(())
+    }
+}
+
+fn allows(network: &Network, address: &str) -> bool {
+    let Ok(url) = Url::parse(address) else {
+        return false;
+    };
+    let wanted = url
+        .host_str()
+        .zip(url.port_or_known_default())
+        .map(|(host, port)| format!("{host}:{port}"));
+    // Two parsers must not find different hosts in it.
+    let is_plain = !address.contains(['\\', '@']);
+    match network {
+        Network::Nothing => false,
+        Network::Hosts(hosts) => {
+            is_plain
+                && wanted.is_some_and(|wanted| {
+                    hosts.iter().any(|host| host.eq_ignore_ascii_case(&wanted))
+                })
+        }
+        Network::Everything => true,
+    }
+}

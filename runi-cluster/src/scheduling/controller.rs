@@ -1,0 +1,124 @@
+//! The leader's control loop: triggers scheduling rounds and garbage collection. Every decision is
+//! conditional on the run's revision, which fences off deposed leaders.
+
+use super::agents::AgentPool;
+use super::gc::collect_garbage;
+use super::round::run_round;
+use super::run_manager::RunManager;
+use super::schedules::DeploymentCache;
+use crate::auth::Auth;
+use crate::auth::secrets::SecretStore;
+use crate::auth::vault::Vault;
+use crate::deploy::artifacts::ArtifactStore;
+use crate::membership::registry::NodeRegistry;
+use crate::store::Barn;
+use crate::store::runs::QUEUE;
+use futures::{StreamExt, TryStreamExt, stream};
+use runi_api::v1::{self as api, Order, Servers, order};
+use runi_telemetry::Telemetry;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// How long agents may take to find a new leader. Until then, nobody can say that one is missing.
+pub(crate) const RECONNECT_GRACE: Duration = Duration::from_secs(15);
+/// How often old records are removed.
+const GC_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The longest time between two rounds.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the controller needs to place runs and to give them their credentials.
+pub(crate) struct Controller {
+    pub barn: Barn,
+    /// The name of the local node.
+    pub name: String,
+    pub vault: Arc<Vault>,
+    pub auth: Auth,
+    pub secrets: SecretStore,
+    pub membership: NodeRegistry,
+    pub artifacts: ArtifactStore,
+    pub agents: Arc<AgentPool>,
+    pub runs: RunManager,
+    pub rounds: Arc<RoundMetrics>,
+    pub telemetry: Arc<Telemetry>,
+}
+
+/// The background loop. It never returns.
+pub(crate) async fn run(controller: Controller) {
+    let mut revisions = controller.barn.revisions();
+    let mut known = controller.barn.servers().addresses;
+    let (mut seen, mut is_due, mut tidied) = (0, true, Instant::now());
+    let (mut leads_since, mut deployments) = (None, DeploymentCache::default());
+    // Unlike a sleep, an interval is not reset by unrelated changes.
+    let mut rounds = tokio::time::interval(ROUND_INTERVAL);
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        // Most changes are about other things, such as logs.
+        let revision = *revisions.borrow_and_update();
+        is_due |= QUEUE.changed_since(&controller.barn, seen);
+        seen = revision;
+        if controller.barn.is_leader() {
+            let leads_since = *leads_since.get_or_insert_with(|| {
+                controller
+                    .telemetry
+                    .note(&controller.name, "this server leads the cluster now");
+                Instant::now()
+            });
+            let servers = controller.barn.servers().addresses;
+            if servers != known {
+                known = servers;
+                let order = order::Order::Servers(Servers {
+                    addresses: known.values().cloned().collect(),
+                });
+                controller.agents.send_to_all(&Order { order: Some(order) });
+            }
+            if is_due
+                && let Err(error) = controller
+                    .rounds
+                    .timed(run_round(
+                        &controller,
+                        &mut deployments,
+                        leads_since.elapsed() < RECONNECT_GRACE,
+                    ))
+                    .await
+            {
+                tracing::warn!(%error, "cannot start runs");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            if tidied.elapsed() > GC_INTERVAL {
+                tidied = Instant::now();
+                if let Err(error) = collect_garbage(&controller.barn).await {
+                    tracing::warn!(%error, "cannot remove what nobody needs any more");
+                }
+            }
+        } else {
+            leads_since = None;
+            controller.agents.disconnect_all();
+        }
+        is_due = tokio::select! {
+            _ = revisions.changed() => false,
+            () = controller.agents.changed.notified() => true,
+            _ = rounds.tick() => true,
+        };
+    }
+}
+
+/// The rounds of the scheduler since this process has started.
+#[derive(Default)]
+pub(crate) struct RoundMetrics {
+    pub count: AtomicU64,
+    pub microseconds: AtomicU64,
+}
+
+impl RoundMetrics {
+    pub(crate) async fn timed<T>(&self, round: impl Future<Output = T>) -> T {
+        let start = Instant::now();
+        let result = round.await;
+        self.count.fetch_add(1, Relaxed);
+        self.microseconds
+            .fetch_add(start.elapsed().as_micros() as u64, Relaxed);
+        result
+    }
+}

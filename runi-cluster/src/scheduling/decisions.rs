@@ -1,0 +1,212 @@
+//! Records the inputs of each scheduling round, so that placement decisions can be replayed and
+//! explained.
+//!
+//! A round decides about many runs, and each run that starts leaves less room for the next one. So
+//! a record has a whole round. What the agents offer is large and rarely changes, so it has a
+//! record of its own, which rounds share.
+
+use super::placement::{AgentNode, ClusterLoad, PlacementRequest, outcome};
+use crate::store::table::{Table, to_json};
+use crate::store::{Barn, BarnError, Transaction};
+use runi_api::v1::{Decision, Verdict};
+use runi_model::document::DocumentVersion;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+const ROUNDS: Table<StoredRound> = Table::new("rounds/");
+const FLEETS: Table<Vec<AgentNode>> = Table::new("fleets/");
+
+/// The limit for the offers of all agents, in bytes. A change that does not fit into a message
+/// between servers would block all later ones.
+const MAX_FLEET: usize = 16 << 20;
+
+#[derive(Serialize, Deserialize)]
+struct StoredRound {
+    version: DocumentVersion<1>,
+    /// The key of the nodes.
+    fleet: String,
+    /// Before the first request.
+    load: ClusterLoad,
+    requests: Vec<PlacementRequest>,
+}
+
+/// The input of a round, while it continues.
+pub(crate) struct RoundRecorder {
+    pub id: String,
+    load: ClusterLoad,
+    requests: Vec<PlacementRequest>,
+}
+
+impl RoundRecorder {
+    pub(crate) fn new(load: ClusterLoad) -> Self {
+        Self {
+            id: Uuid::now_v7().to_string(),
+            load,
+            requests: Vec::new(),
+        }
+    }
+
+    /// Records a request. Every placed request must be added, because it affects later ones.
+    pub(crate) fn add(&mut self, request: PlacementRequest) {
+        self.requests.push(request);
+    }
+
+    /// Must come before any run names the round. A round in which nothing new has happened is not
+    /// stored.
+    pub(crate) async fn store(self, barn: &Barn, nodes: &[AgentNode]) -> Result<(), BarnError> {
+        if self.requests.is_empty() {
+            return Ok(());
+        }
+        let encoded = to_json(&nodes)?;
+        let fleet = blake3::hash(&encoded).to_hex().to_string();
+        if encoded.len() > MAX_FLEET {
+            tracing::warn!(
+                bytes = encoded.len(),
+                "the agents offer too much, so `runi runs why` cannot repeat this decision"
+            );
+            return Ok(());
+        }
+        let mut transaction = Transaction::default();
+        if FLEETS.key(&fleet).row(barn)?.is_none() {
+            transaction = transaction.try_put(&FLEETS.key(&fleet), &nodes.to_vec())?;
+        }
+        let stored = StoredRound {
+            version: DocumentVersion,
+            fleet,
+            load: self.load,
+            requests: self.requests,
+        };
+        barn.commit(transaction.try_put(&ROUNDS.key(&self.id), &stored)?)
+            .await
+            .map(drop)
+    }
+}
+
+/// Replays the decision for one run. `None` if the round is no longer stored.
+pub(crate) fn replay(barn: &Barn, round: &str, run: &str) -> Result<Option<Decision>, BarnError> {
+    let Some((
+        StoredRound {
+            fleet,
+            mut load,
+            requests,
+            ..
+        },
+        _,
+    )) = ROUNDS.get(barn, &round)?
+    else {
+        return Ok(None);
+    };
+    let Some((nodes, _)) = FLEETS.get(barn, &fleet)? else {
+        return Ok(None);
+    };
+    for request in &requests {
+        if request.run == run {
+            let verdict = |(node, verdict): (&AgentNode, String)| Verdict {
+                agent: node.name.clone(),
+                verdict,
+            };
+            let agents = load
+                .verdicts(request, &nodes)
+                .into_iter()
+                .map(verdict)
+                .collect();
+            return Ok(Some(Decision {
+                round: round.to_owned(),
+                outcome: outcome(load.place(request, &nodes)),
+                agents,
+            }));
+        }
+        let _ = load.place(request, &nodes);
+    }
+    Ok(None)
+}
+
+/// The keys that are not needed to repeat these rounds.
+pub(crate) fn unused(barn: &Barn, rounds: &BTreeSet<String>) -> Result<Vec<String>, BarnError> {
+    let (mut unused, mut fleets) = (Vec::new(), BTreeSet::new());
+    for entry in ROUNDS.rows(barn)? {
+        if rounds.contains(entry.id()) {
+            fleets.insert(entry.decode()?.fleet);
+        } else {
+            unused.push(entry.key);
+        }
+    }
+    unused.extend(
+        FLEETS
+            .rows(barn)?
+            .into_iter()
+            .filter(|entry| !fleets.contains(entry.id()))
+            .map(|entry| entry.key),
+    );
+    Ok(unused)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scheduling::placement::ResourceAmount;
+    use crate::store::tests::{open, runtime};
+
+    /// Stores a round with more runs than there is room for. Returns its id, and what it has
+    /// decided about each run.
+    async fn decide(barn: &Barn, agents: u64) -> (String, Vec<String>) {
+        let node = |at| AgentNode {
+            name: format!("n{at}"),
+            capacity: ResourceAmount(10 + at, 10),
+            herds: vec!["*".to_owned()],
+            ..AgentNode::default()
+        };
+        let nodes: Vec<AgentNode> = (0..agents).map(node).collect();
+        let mut load = ClusterLoad::new(&nodes, [].iter(), [].iter());
+        let (mut round, mut outcomes) = (RoundRecorder::new(load.clone()), Vec::new());
+        for run in 0..30 {
+            let request = PlacementRequest {
+                run: run.to_string(),
+                herd: "shop".to_owned(),
+                needs: ResourceAmount(run % 7, run % 5),
+                ..PlacementRequest::default()
+            };
+            outcomes.push(outcome(load.place(&request, &nodes)));
+            round.add(request);
+        }
+        let id = round.id.clone();
+        round.store(barn, &nodes).await.unwrap();
+        (id, outcomes)
+    }
+
+    #[test]
+    fn a_round_can_be_repeated_until_no_run_names_it() {
+        let directory = tempfile::tempdir().unwrap();
+        runtime().block_on(async {
+            let barn = open(directory.path()).await;
+            let (kept, outcomes) = decide(&barn, 4).await;
+            assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 4 + 1);
+            let (same_agents, _) = decide(&barn, 4).await;
+            decide(&barn, 3).await;
+            // Two rounds, and the agents of one.
+            let unused = unused(&barn, &BTreeSet::from([kept.clone()])).unwrap();
+            assert_eq!(unused.len(), 3);
+            barn.commit(
+                unused
+                    .iter()
+                    .fold(Transaction::default(), |transaction, key| {
+                        transaction.remove(key)
+                    }),
+            )
+            .await
+            .unwrap();
+            let repeated: Vec<String> = (0..30)
+                .map(|run| {
+                    replay(&barn, &kept, &run.to_string())
+                        .unwrap()
+                        .unwrap()
+                        .outcome
+                })
+                .collect();
+            assert_eq!(repeated, outcomes);
+            assert_eq!(replay(&barn, &same_agents, "0").unwrap(), None);
+            barn.close().await;
+        });
+    }
+}

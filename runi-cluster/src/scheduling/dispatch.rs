@@ -1,0 +1,156 @@
+//! Hands a placed run to its agent.
+
+use super::controller::Controller;
+use super::placement::runs_on;
+use super::runs::{add_event, change, decided_in, mark_lost};
+use crate::auth::audit::{only, record_for};
+use crate::auth::secrets::SecretError;
+use crate::membership::registry::{NODES, NodeRecord};
+use crate::store::runs::{RUNS, put_run};
+use crate::store::{BarnError, Transaction};
+use futures::{StreamExt, TryStreamExt, stream};
+use runi_api::v1::run::State;
+use runi_api::v1::{self as api, Order, Run, order};
+use runi_lang::workspace::herd::Network;
+use runi_telemetry::Work;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+/// A placed run, with everything that its agent needs.
+pub(crate) struct RunAssignment {
+    pub run: Run,
+    pub revision: u64,
+    /// The id of the round that chose the agent.
+    pub round: String,
+    /// The secret references, and whether each is generated if missing.
+    pub secrets: BTreeMap<String, bool>,
+    pub outputs: String,
+    pub network: Network,
+    pub doubts: Vec<String>,
+    pub written: Vec<String>,
+}
+
+/// Gives a run to its agent, unless it has changed in the meantime, or cannot start.
+pub(crate) async fn dispatch(
+    controller: &Controller,
+    assignment: RunAssignment,
+    policy: &str,
+) -> Result<(), BarnError> {
+    let RunAssignment {
+        mut run,
+        revision,
+        round,
+        secrets,
+        outputs,
+        network,
+        doubts,
+        written,
+    } = assignment;
+    let secrets = match controller.secrets.resolve_for_run(&run, &secrets).await {
+        Ok(secrets) => secrets,
+        Err(SecretError::Store(error)) => return Err(error),
+        Err(error) => {
+            change(&mut run, State::Failed, error.to_string());
+            controller.runs.save(&run, revision).await?;
+            return Ok(());
+        }
+    };
+    let (agent, job) = (run.agent.clone(), controller.runs.job_request(&run)?);
+    let node = NODES.key(&agent);
+    let Some((
+        NodeRecord {
+            is_drained: false, ..
+        },
+        node_revision,
+    )) = node.get(&controller.barn)?
+    else {
+        return Ok(());
+    };
+    // Record who receives the secrets before they are sent.
+    for reference in secrets.keys() {
+        add_event(&mut run, format!("`{agent}` gets `{reference}`"));
+    }
+    for one in run.overrides.clone() {
+        add_event(&mut run, format!("gets {one}, which `{}` has set", one.by));
+    }
+    let place = runs_on(&agent, run.executors.iter().map(|executor| &executor.agent));
+    change(&mut run, State::Running, place);
+    decided_in(&mut run, &round);
+    let mut transaction = put_run(
+        Transaction::default()
+            .require(RUNS.key(&run.id), revision)
+            .require(node, node_revision),
+        &run,
+    );
+    if !secrets.is_empty() {
+        let names: Vec<String> = secrets
+            .keys()
+            .map(|reference| format!("`{reference}`"))
+            .collect();
+        let action = format!(
+            "got {} for the run {} of `{}`",
+            names.join(", "),
+            run.id,
+            run.scenario
+        );
+        transaction = record_for(only(&run.herd), transaction, &agent, action)?;
+    }
+    let directories = controller.runs.used_directories(&run)?;
+    if !controller
+        .runs
+        .commit_run(
+            controller.runs.with_directory(transaction, &run)?,
+            &run,
+            Work::default(),
+        )
+        .await?
+    {
+        return Ok(());
+    }
+    let key = controller.vault.file_key(&run.herd).to_vec().into();
+    let (network, hosts) = match network {
+        Network::Nothing => (false, Vec::new()),
+        Network::Hosts(hosts) => (false, hosts),
+        Network::Everything => (true, Vec::new()),
+    };
+    let token = controller
+        .auth
+        .signer
+        .token(&run, &controller.auth.issuer()?)?;
+    let order = api::Start {
+        run: Some(run.clone()),
+        policy: policy.to_owned(),
+        secrets,
+        network,
+        key,
+        hosts,
+        outputs,
+        token,
+        job,
+        directories,
+        doubts,
+        written,
+    };
+    if !controller.agents.send(
+        &agent,
+        Order {
+            order: Some(order::Order::Start(order)),
+        },
+    ) {
+        let revision = RUNS
+            .key(&run.id)
+            .row(&controller.barn)?
+            .map_or(0, |entry| entry.revision);
+        mark_lost(&mut run, &format!("the agent `{agent}` did not get it"));
+        controller.runs.save(&run, revision).await?;
+        return Ok(());
+    }
+    // Someone may have cancelled it before the agent knew it.
+    if RUNS
+        .get(&controller.barn, &run.id)?
+        .is_some_and(|(now, _)| !now.cancelled_by.is_empty())
+    {
+        controller.agents.cancel(&run);
+    }
+    Ok(())
+}

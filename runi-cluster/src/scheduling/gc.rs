@@ -1,0 +1,193 @@
+//! Garbage collection of old runs, releases and artifacts. The audit log is kept, and records with
+//! a fixed lifetime use leases instead.
+
+use super::decisions;
+use super::usage::unused_totals;
+use crate::catalog::{cost, metadata};
+use crate::deploy::artifacts::{ARTIFACTS, BLOBS, StoredArtifact};
+use crate::deploy::deployment::{DEPLOYMENTS, Deployment, RELEASES};
+use crate::deploy::git::REPOSITORIES;
+use crate::store::keys::scenario_path;
+use crate::store::runs::{RUNS, active_runs, has_ended, log_table};
+use crate::store::table::TableRow;
+use crate::store::{Barn, BarnError, Transaction};
+use crate::util::DAY;
+use runi_api::v1::Run;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+/// How many runs are retained, including their logs.
+pub(crate) const KEPT_RUNS: usize = 10_000;
+/// How many runs of each declared scenario are kept beyond that, so that busy schedules do not
+/// erase the history of others.
+const KEPT_OF_SCENARIO: usize = 10;
+/// How many releases of a workspace are kept in an environment.
+pub(crate) const KEPT_RELEASES: usize = 100;
+
+/// How many keys are removed at once.
+const BATCH: usize = 500;
+
+/// Decides which runs are kept. It has to see the newest ones first.
+#[derive(Default)]
+struct RunRetention {
+    seen: usize,
+    /// How many more runs each declared scenario keeps.
+    left: BTreeMap<String, usize>,
+    /// The runs whose result a waiting one still needs.
+    awaited: BTreeSet<String>,
+}
+
+impl RunRetention {
+    fn keeps(&mut self, run: &Run) -> bool {
+        self.seen += 1;
+        let left = self.left.get_mut(&scenario_path(
+            &run.workspace,
+            &run.environment,
+            &run.herd,
+            &run.scenario,
+        ));
+        let is_recent = left
+            .filter(|left| **left > 0)
+            .map(|left| *left -= 1)
+            .is_some();
+        is_recent || self.seen <= KEPT_RUNS || !has_ended(run) || self.awaited.contains(&run.id)
+    }
+}
+
+pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
+    let now = SystemTime::now();
+    let mut unused: Vec<String> = Vec::new();
+    let runs = RUNS.rows_before(barn, "", usize::MAX)?;
+    let mut history = RunRetention::default();
+    let mut rounds: BTreeSet<String> = BTreeSet::new();
+    for Deployment {
+        workspace,
+        environment,
+        scenarios,
+        ..
+    } in DEPLOYMENTS.values(barn)?
+    {
+        let paths = scenarios
+            .iter()
+            .map(|(name, deployed)| scenario_path(&workspace, &environment, &deployed.herd, name));
+        history
+            .left
+            .extend(paths.map(|path| (path, KEPT_OF_SCENARIO)));
+    }
+    history.awaited.extend(
+        active_runs(barn)?
+            .into_iter()
+            .flat_map(|(run, _)| run.after),
+    );
+    for run in runs.iter().map(TableRow::decode) {
+        let run: Run = run?;
+        if !history.keeps(&run) {
+            unused.extend(
+                log_table(&run.id)
+                    .rows(barn)?
+                    .into_iter()
+                    .map(|entry| entry.key),
+            );
+            unused.push(RUNS.key(&run.id).into());
+        } else {
+            rounds.extend(run.events.into_iter().map(|event| event.round));
+        }
+    }
+    // No round continues in the meantime, because the same task does both.
+    unused.extend(decisions::unused(barn, &rounds)?);
+    unused.extend(metadata::unused(barn, now)?);
+    unused.extend(cost::unused(barn)?);
+    unused.extend(unused_totals(barn)?);
+    let mut releases: BTreeMap<String, usize> = BTreeMap::new();
+    let mut used: BTreeSet<String> = BTreeSet::new();
+    // The newest ones come first.
+    for entry in RELEASES.rows_before(barn, "", usize::MAX)? {
+        let of = entry
+            .key
+            .rsplit_once('/')
+            .map_or(String::new(), |(of, _)| of.to_owned());
+        let count = releases.entry(of).or_default();
+        *count += 1;
+        if *count > KEPT_RELEASES {
+            unused.push(entry.key);
+        } else {
+            used.insert(entry.decode()?.artifact);
+        }
+    }
+    used.extend(
+        DEPLOYMENTS
+            .values(barn)?
+            .into_iter()
+            .map(|deployment| deployment.artifact),
+    );
+    used.extend(
+        REPOSITORIES
+            .values(barn)?
+            .into_iter()
+            .filter_map(|repository| Some(repository.progress?.accepted)),
+    );
+    used.extend(active_runs(barn)?.into_iter().map(|(run, _)| run.artifact));
+    for entry in ARTIFACTS.rows(barn)? {
+        let stored: StoredArtifact = entry.decode()?;
+        let digest = entry.id();
+        if !used.contains(digest) && stored.uploaded + DAY < now {
+            unused.extend(
+                BLOBS
+                    .with_prefix(&format!("{}/", stored.blob))
+                    .rows(barn)?
+                    .into_iter()
+                    .map(|entry| entry.key),
+            );
+            unused.push(entry.key);
+        }
+    }
+    for keys in unused.chunks(BATCH) {
+        barn.commit(
+            keys.iter()
+                .fold(Transaction::default(), |transaction, key| {
+                    transaction.remove(key)
+                }),
+        )
+        .await?;
+    }
+    if !unused.is_empty() {
+        tracing::debug!(keys = unused.len(), "removed what nobody needs any more");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runi_api::v1::run::State;
+
+    #[test]
+    fn a_busy_scenario_does_not_erase_the_last_runs_of_others() {
+        let run = |scenario: &str| Run {
+            id: scenario.to_owned(),
+            scenario: scenario.to_owned(),
+            state: State::Failed.into(),
+            ..Run::default()
+        };
+        let left = ["busy", "nightly"]
+            .map(|name| (scenario_path("", "", "", name), KEPT_OF_SCENARIO))
+            .into();
+        let mut history = RunRetention {
+            seen: 0,
+            left,
+            awaited: ["awaited".to_owned()].into(),
+        };
+        let mut kept = |scenario: &str, count: usize| {
+            (0..count).filter(|_| history.keeps(&run(scenario))).count()
+        };
+        assert_eq!(
+            [
+                kept("busy", KEPT_RUNS + 5),
+                kept("nightly", 50),
+                kept("removed", 1),
+                kept("awaited", 1)
+            ],
+            [KEPT_RUNS, KEPT_OF_SCENARIO, 0, 1]
+        );
+    }
+}

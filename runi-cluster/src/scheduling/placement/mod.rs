@@ -1,0 +1,473 @@
+//! Chooses an agent for a run. Placement is a pure function of the values here, so
+//! [`super::decisions`] can replay it.
+
+mod executors;
+#[cfg(test)]
+mod tests;
+
+use crate::store::runs::reserved;
+use runi_api::v1::{Priority, Resources, Run};
+use runi_lang::workspace::herd::{Herd, Quotas};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// CPU in millicores, and memory in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ResourceAmount(pub u64, pub u64);
+
+impl ResourceAmount {
+    pub(crate) fn of(resources: Option<Resources>) -> Self {
+        resources
+            .map(|resources| Self(resources.cpu_milli, resources.memory))
+            .unwrap_or_default()
+    }
+
+    fn plus(self, more: Self) -> Self {
+        Self(self.0.saturating_add(more.0), self.1.saturating_add(more.1))
+    }
+
+    fn minus(self, less: Self) -> Self {
+        Self(self.0.saturating_sub(less.0), self.1.saturating_sub(less.1))
+    }
+
+    pub(crate) fn fits_in(self, room: Self) -> bool {
+        self.0 <= room.0 && self.1 <= room.1
+    }
+}
+
+impl std::fmt::Display for ResourceAmount {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} {} and {} MiB",
+            self.0 as f64 / 1000.0,
+            if self.0 == 1000 { "core" } else { "cores" },
+            self.1 >> 20
+        )
+    }
+}
+
+/// An agent that is connected.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AgentNode {
+    pub name: String,
+    pub capacity: ResourceAmount,
+    pub labels: BTreeMap<String, String>,
+    /// Only herds that tolerate all of these taints are scheduled here.
+    pub taints: BTreeSet<String>,
+    /// The herds whose data it has. `*` means all.
+    pub herds: Vec<String>,
+    /// Whether its system enforces all limits.
+    pub is_strict: bool,
+    pub is_drained: bool,
+    /// Whether its disk has no room for a run's files.
+    pub is_full: bool,
+    /// Whether other agents can connect to it, so that it can have executors of their runs.
+    #[serde(default)]
+    pub is_reachable: bool,
+}
+
+/// A herd's placement constraints and current usage.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct HerdShare {
+    quotas: Quotas,
+    labels: BTreeMap<String, String>,
+    tolerates: BTreeSet<String>,
+    is_strict: bool,
+    used: ResourceAmount,
+    slices: u64,
+}
+
+/// A run that could start now.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PlacementRequest {
+    pub run: String,
+    pub herd: String,
+    /// On its own agent.
+    pub needs: ResourceAmount,
+    /// What each of its executors needs in addition.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub executors: Vec<ResourceAmount>,
+    /// The agents whose executors earlier attempts have lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_agents: Vec<String>,
+}
+
+impl PlacementRequest {
+    pub(crate) fn of(run: &Run) -> Self {
+        let executors = run
+            .executors
+            .iter()
+            .map(|executor| ResourceAmount::of(executor.limits))
+            .collect();
+        Self {
+            run: run.id.clone(),
+            herd: run.herd.clone(),
+            needs: ResourceAmount::of(run.limits),
+            executors,
+            lost_agents: run.lost_agents.clone(),
+        }
+    }
+
+    /// The run itself, and then its executors.
+    fn parts(&self) -> impl Iterator<Item = ResourceAmount> {
+        std::iter::once(self.needs).chain(self.executors.iter().copied())
+    }
+
+    fn total(&self) -> ResourceAmount {
+        self.parts()
+            .fold(ResourceAmount::default(), ResourceAmount::plus)
+    }
+}
+
+/// Where a run starts.
+pub(crate) struct Placement<'n> {
+    pub agent: &'n AgentNode,
+    pub executors: Vec<&'n AgentNode>,
+}
+
+/// Why a run cannot start.
+#[derive(Debug, PartialEq)]
+pub(crate) enum WaitReason {
+    /// It can start when others have ended.
+    ForRuns(String),
+    /// It needs a node that is not there.
+    ForNodes(String),
+}
+
+/// Why an agent does not get a run. The later in this list, the closer it is to getting it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum PlacementObstacle {
+    Drained,
+    Labels,
+    Data,
+    Taints,
+    NotStrict,
+    TooSmall,
+    DiskFull,
+    NoRoom,
+}
+
+/// The current allocations. Every method must receive the same nodes in the same order.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ClusterLoad {
+    /// For each node.
+    used: Vec<ResourceAmount>,
+    herds: BTreeMap<String, HerdShare>,
+}
+
+impl ClusterLoad {
+    pub(crate) fn new<'a>(
+        nodes: &[AgentNode],
+        herds: impl Iterator<Item = &'a Herd>,
+        running: impl Iterator<Item = &'a Run>,
+    ) -> Self {
+        let share = |herd: &Herd| HerdShare {
+            quotas: herd.quotas.clone(),
+            labels: herd.isolation.nodes.clone(),
+            tolerates: herd.isolation.tolerates.clone(),
+            is_strict: herd.isolation.strict,
+            ..HerdShare::default()
+        };
+        let herds = herds.map(|herd| (herd.name.clone(), share(herd))).collect();
+        let mut load = Self {
+            used: vec![ResourceAmount::default(); nodes.len()],
+            herds,
+        };
+        let positions: BTreeMap<&String, usize> = nodes
+            .iter()
+            .enumerate()
+            .map(|(at, node)| (&node.name, at))
+            .collect();
+        for run in running {
+            load.count(
+                &PlacementRequest::of(run),
+                reserved(run).map(|(agent, _)| positions.get(agent).copied()),
+            );
+        }
+        load
+    }
+
+    /// A run counts for its herd even while its agent is missing. `nodes` has one for each of its
+    /// parts.
+    fn count(
+        &mut self,
+        request: &PlacementRequest,
+        nodes: impl IntoIterator<Item = Option<usize>>,
+    ) {
+        for (needs, node) in request.parts().zip(nodes) {
+            if let Some(used) = node.and_then(|at| self.used.get_mut(at)) {
+                *used = used.plus(needs);
+            }
+        }
+        let share = self.herds.entry(request.herd.clone()).or_default();
+        share.used = share.used.plus(request.total());
+        share.slices += 1;
+    }
+
+    /// Gives a run to an agent, or explains why it has to wait. A run that waits changes nothing.
+    ///
+    /// Uses best-fit bin packing, which keeps capacity free for large runs.
+    pub(crate) fn place<'n>(
+        &mut self,
+        request: &PlacementRequest,
+        nodes: &'n [AgentNode],
+    ) -> Result<Placement<'n>, WaitReason> {
+        let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
+        share.check_quotas(request)?;
+        let judged = || {
+            nodes.iter().zip(&self.used).map(|(node, used)| {
+                (
+                    node,
+                    *used,
+                    share.obstacle(&request.herd, request.needs, node, *used),
+                )
+            })
+        };
+        let possible = judged()
+            .enumerate()
+            .filter(|(_, (_, _, obstacle))| obstacle.is_none());
+        let chosen = possible.min_by_key(|(_, (node, used, _))| {
+            let ResourceAmount(cpu_milli, memory) = node.capacity.minus(*used);
+            (memory, cpu_milli, &node.name)
+        });
+        let Some((at, (node, ..))) = chosen else {
+            let least = judged().filter_map(|(_, _, obstacle)| obstacle).max();
+            let closest = judged()
+                .filter(|(_, _, obstacle)| *obstacle == least)
+                .map(|(node, ..)| node);
+            return Err(share.wait(request, least, closest));
+        };
+        if !request.executors.is_empty() {
+            return self.place_with_executors(&share, request, nodes);
+        }
+        self.count(request, [Some(at)]);
+        Ok(Placement {
+            agent: node,
+            executors: Vec::new(),
+        })
+    }
+
+    /// Whether its herd may start a run. If not, another node would not help.
+    pub(crate) fn is_within_quotas(&self, request: &PlacementRequest) -> bool {
+        self.herds
+            .get(&request.herd)
+            .is_none_or(|share| share.check_quotas(request).is_ok())
+    }
+
+    /// Says of each agent whether it could take a run. Those that come closest are first.
+    pub(crate) fn verdicts<'n>(
+        &self,
+        request: &PlacementRequest,
+        nodes: &'n [AgentNode],
+    ) -> Vec<(&'n AgentNode, String)> {
+        let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
+        let mut judged: Vec<_> = nodes
+            .iter()
+            .zip(&self.used)
+            .map(|(node, used)| {
+                (
+                    share.obstacle(&request.herd, request.needs, node, *used),
+                    node.capacity.minus(*used),
+                    node,
+                )
+            })
+            .collect();
+        judged.sort_by_key(|(obstacle, free, node)| {
+            (obstacle.map(Reverse), free.1, free.0, &node.name)
+        });
+        let verdict = |obstacle, free, node: &AgentNode| match obstacle {
+            None => format!("has room, with {free} free"),
+            Some(PlacementObstacle::Drained) => "is drained".to_owned(),
+            Some(PlacementObstacle::Labels) => {
+                format!("lacks the label {}", labels(share.missing_labels(node)))
+            }
+            Some(PlacementObstacle::Data) => format!("has no data of the herd `{}`", request.herd),
+            Some(PlacementObstacle::Taints) => format!(
+                "has the taint {}",
+                quoted(node.taints.difference(&share.tolerates), ", ")
+            ),
+            Some(PlacementObstacle::NotStrict) => "does not enforce all limits".to_owned(),
+            Some(PlacementObstacle::TooSmall) => format!("is too small, with {}", node.capacity),
+            Some(PlacementObstacle::DiskFull) => "has a full disk".to_owned(),
+            Some(PlacementObstacle::NoRoom) => format!("has only {free} free"),
+        };
+        judged
+            .into_iter()
+            .map(|(obstacle, free, node)| (node, verdict(obstacle, free, node)))
+            .collect()
+    }
+}
+
+impl HerdShare {
+    fn check_quotas(&self, request: &PlacementRequest) -> Result<(), WaitReason> {
+        let (herd, slices) = (&request.herd, self.slices);
+        if self.quotas.slices.is_some_and(|quota| slices >= quota) {
+            return Err(WaitReason::ForRuns(format!(
+                "waits for another run of the herd `{herd}`, which may have {slices} at the same time"
+            )));
+        }
+        let quota = ResourceAmount(
+            self.quotas.cpu_milli.unwrap_or(u64::MAX),
+            self.quotas.memory_bytes.unwrap_or(u64::MAX),
+        );
+        if !self.used.plus(request.total()).fits_in(quota) {
+            return Err(WaitReason::ForRuns(format!(
+                "waits for another run of the herd `{herd}`, because both exceed its quota"
+            )));
+        }
+        Ok(())
+    }
+
+    fn missing_labels<'a>(
+        &'a self,
+        node: &'a AgentNode,
+    ) -> impl Iterator<Item = (&'a String, &'a String)> {
+        self.labels
+            .iter()
+            .filter(|(name, value)| node.labels.get(*name) != Some(value))
+    }
+
+    fn obstacle(
+        &self,
+        herd: &str,
+        needs: ResourceAmount,
+        node: &AgentNode,
+        used: ResourceAmount,
+    ) -> Option<PlacementObstacle> {
+        if node.is_drained {
+            Some(PlacementObstacle::Drained)
+        } else if self.missing_labels(node).next().is_some() {
+            Some(PlacementObstacle::Labels)
+        } else if !node
+            .herds
+            .iter()
+            .any(|offered| offered == herd || offered == "*")
+        {
+            Some(PlacementObstacle::Data)
+        } else if !node.taints.is_subset(&self.tolerates) {
+            Some(PlacementObstacle::Taints)
+        } else if self.is_strict && !node.is_strict {
+            Some(PlacementObstacle::NotStrict)
+        } else if !needs.fits_in(node.capacity) {
+            Some(PlacementObstacle::TooSmall)
+        } else if node.is_full {
+            Some(PlacementObstacle::DiskFull)
+        } else if !used.plus(needs).fits_in(node.capacity) {
+            Some(PlacementObstacle::NoRoom)
+        } else {
+            None
+        }
+    }
+
+    /// Names the obstacle of the agents that come closest, because removing it helps most.
+    fn wait<'n>(
+        &self,
+        request: &PlacementRequest,
+        obstacle: Option<PlacementObstacle>,
+        mut closest: impl Iterator<Item = &'n AgentNode>,
+    ) -> WaitReason {
+        let herd = &request.herd;
+        WaitReason::ForNodes(match obstacle {
+            None | Some(PlacementObstacle::Drained) => {
+                "waits for an agent: all are drained or not connected".to_owned()
+            }
+            Some(PlacementObstacle::Labels) => {
+                format!(
+                    "waits for an agent with the label {}, which the herd `{herd}` demands",
+                    labels(self.labels.iter())
+                )
+            }
+            Some(PlacementObstacle::Data) => {
+                let names = quoted(closest.map(|node| &node.name), " or ");
+                format!(
+                    "waits for data of the herd `{herd}`: start {names} with `--data {herd}=DIR`"
+                )
+            }
+            Some(PlacementObstacle::Taints) => {
+                let taints = quoted(
+                    closest
+                        .next()
+                        .into_iter()
+                        .flat_map(|node| node.taints.difference(&self.tolerates)),
+                    ", ",
+                );
+                format!(
+                    "waits for an agent without the taint {taints}, or until the herd `{herd}` has it in `[isolation] tolerates`"
+                )
+            }
+            Some(PlacementObstacle::NotStrict) => format!(
+                "waits for an agent that enforces all limits, which the herd `{herd}` demands"
+            ),
+            Some(PlacementObstacle::TooSmall) => {
+                format!("waits for a larger agent: it needs {}", request.needs)
+            }
+            Some(PlacementObstacle::DiskFull) => format!(
+                "waits for room on the disk of {}",
+                quoted(closest.map(|node| &node.name), " or ")
+            ),
+            Some(PlacementObstacle::NoRoom) => {
+                return WaitReason::ForRuns("waits until an agent has room".to_owned());
+            }
+        })
+    }
+}
+
+fn quoted(names: impl Iterator<Item = impl std::fmt::Display>, separator: &str) -> String {
+    names
+        .map(|name| format!("`{name}`"))
+        .collect::<Vec<_>>()
+        .join(separator)
+}
+
+fn labels<'a>(labels: impl Iterator<Item = (&'a String, &'a String)>) -> String {
+    quoted(labels.map(|(name, value)| format!("{name}={value}")), ", ")
+}
+
+/// What the events of a run say about a decision.
+pub(crate) fn outcome(placed: Result<Placement<'_>, WaitReason>) -> String {
+    match placed {
+        Ok(Placement { agent, executors }) => {
+            runs_on(&agent.name, executors.iter().map(|node| &node.name))
+        }
+        Err(WaitReason::ForRuns(reason) | WaitReason::ForNodes(reason)) => reason,
+    }
+}
+
+pub(crate) fn runs_on<'a>(agent: &str, executors: impl Iterator<Item = &'a String>) -> String {
+    match quoted(executors.collect::<BTreeSet<_>>().into_iter(), ", ") {
+        others if others.is_empty() => format!("runs on `{agent}`"),
+        others => format!("runs on `{agent}`, with executors on {others}"),
+    }
+}
+
+/// Of the waiting runs of a herd, the one with the highest rank starts first.
+pub(crate) fn rank(run: &Run) -> u8 {
+    match run.priority() {
+        Priority::Low => 0,
+        Priority::Normal => 1,
+        Priority::High => 2,
+    }
+}
+
+/// Sorts by priority within each herd. Herds keep their queue slots, so priorities cannot starve
+/// other herds.
+pub(crate) fn prioritized(queue: Vec<(Run, u64)>) -> Vec<(Run, u64)> {
+    let order: Vec<String> = queue.iter().map(|(run, _)| run.herd.clone()).collect();
+    let mut herds: BTreeMap<String, VecDeque<(Run, u64)>> = BTreeMap::new();
+    for (run, revision) in queue {
+        herds
+            .entry(run.herd.clone())
+            .or_default()
+            .push_back((run, revision));
+    }
+    for runs in herds.values_mut() {
+        runs.make_contiguous()
+            .sort_by_key(|(run, _)| Reverse(rank(run)));
+    }
+    order
+        .iter()
+        .filter_map(|herd| herds.get_mut(herd)?.pop_front())
+        .collect()
+}

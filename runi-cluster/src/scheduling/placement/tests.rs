@@ -1,0 +1,264 @@
+//! Tests of the decisions.
+
+use super::*;
+
+fn node(name: &str, zone: &str) -> AgentNode {
+    AgentNode {
+        name: name.to_owned(),
+        capacity: ResourceAmount(4000, 4000),
+        labels: BTreeMap::from([("zone".to_owned(), zone.to_owned())]),
+        herds: vec!["*".to_owned()],
+        ..AgentNode::default()
+    }
+}
+
+fn run(size: u64, agent: &str) -> Run {
+    let limits = Some(Resources {
+        cpu_milli: size,
+        memory: size,
+        io: 0,
+    });
+    Run {
+        herd: "shop".to_owned(),
+        agent: agent.to_owned(),
+        limits,
+        ..Run::default()
+    }
+}
+
+fn runs_on(agent: &str) -> String {
+    super::runs_on(agent, [].iter())
+}
+
+fn shop() -> Herd {
+    Herd {
+        name: "shop".to_owned(),
+        ..Herd::default()
+    }
+}
+
+fn decide(size: u64, herd: &Herd, running: &[Run], nodes: &[AgentNode]) -> String {
+    outcome(
+        ClusterLoad::new(nodes, [herd].into_iter(), running.iter())
+            .place(&PlacementRequest::of(&run(size, "")), nodes),
+    )
+}
+
+#[test]
+fn important_runs_start_first_in_their_herd() {
+    let run = |id: &str, herd: &str, priority: Priority| {
+        (
+            Run {
+                id: id.to_owned(),
+                herd: herd.to_owned(),
+                priority: priority.into(),
+                ..Run::default()
+            },
+            0,
+        )
+    };
+    let queue = vec![
+        run("a", "shop", Priority::Low),
+        run("b", "hr", Priority::Normal),
+        run("c", "shop", Priority::Normal),
+        run("d", "shop", Priority::High),
+        run("e", "shop", Priority::High),
+    ];
+    let order: Vec<String> = prioritized(queue)
+        .into_iter()
+        .map(|(run, _)| run.id)
+        .collect();
+    assert_eq!(order, ["d", "b", "e", "c", "a"]);
+}
+
+#[test]
+fn the_fullest_agent_with_room_is_chosen() {
+    let nodes = [node("a", "eu"), node("b", "eu"), node("c", "eu")];
+    let choose = |size| decide(size, &shop(), &[run(2000, "b"), run(3500, "c")], &nodes);
+    assert_eq!([500, 1000, 3000].map(choose), ["c", "b", "a"].map(runs_on));
+    assert_eq!(
+        choose(5000),
+        "waits for a larger agent: it needs 5 cores and 0 MiB"
+    );
+    assert!(choose(u64::MAX).contains("larger"));
+    let other = AgentNode {
+        herds: vec!["hr".to_owned()],
+        ..node("d", "eu")
+    };
+    assert!(decide(1, &shop(), &[], &[other]).contains("start `d` with `--data shop=DIR`"));
+}
+
+#[test]
+fn herds_have_quotas_and_demand_labels() {
+    let mut herd = shop();
+    let nodes = [node("a", "eu"), node("b", "us")];
+    herd.isolation
+        .nodes
+        .insert("zone".to_owned(), "us".to_owned());
+    assert_eq!(decide(1, &herd, &[], &nodes), runs_on("b"));
+    herd.isolation
+        .nodes
+        .insert("zone".to_owned(), "asia".to_owned());
+    assert!(decide(1, &herd, &[], &nodes).contains("`zone=asia`"));
+    herd.isolation.nodes.clear();
+    herd.isolation.strict = true;
+    assert!(decide(1, &herd, &[], &nodes).contains("enforces"));
+    herd.isolation.strict = false;
+    let running = [run(1000, "a"), run(500, "missing")];
+    herd.quotas.cpu_milli = Some(2000);
+    assert_eq!(decide(500, &herd, &running, &nodes), runs_on("a"));
+    assert!(decide(501, &herd, &running, &nodes).contains("quota"));
+    herd.quotas.slices = Some(2);
+    assert!(decide(1, &herd, &running, &nodes).contains("at the same time"));
+}
+
+#[test]
+fn a_herd_has_to_tolerate_each_taint_of_an_agent() {
+    let mut herd = shop();
+    let nodes = [
+        AgentNode {
+            taints: ["gpu", "spot"].map(str::to_owned).into(),
+            ..node("a", "eu")
+        },
+        node("b", "eu"),
+    ];
+    herd.isolation.tolerates.insert("gpu".to_owned());
+    assert_eq!(decide(1, &herd, &[], &nodes), runs_on("b"));
+    assert!(decide(1, &herd, &[], &nodes[..1]).contains("without the taint `spot`,"));
+    // Room on another agent will come by itself.
+    assert_eq!(
+        decide(1, &herd, &[run(4000, "b")], &nodes),
+        "waits until an agent has room"
+    );
+    herd.isolation.tolerates.insert("spot".to_owned());
+    assert_eq!(decide(1, &herd, &[], &nodes), runs_on("a"));
+}
+
+/// A run of 1000 with executors of this size on these agents.
+fn with_executors(size: u64, agent: &str, executors: &[&str]) -> Run {
+    let executor = |agent: &&str| runi_api::v1::Executor {
+        agent: (*agent).to_owned(),
+        limits: run(size, "").limits,
+        step: String::new(),
+    };
+    Run {
+        executors: executors.iter().map(executor).collect(),
+        ..run(1000, agent)
+    }
+}
+
+fn reachable(name: &str) -> AgentNode {
+    AgentNode {
+        is_reachable: true,
+        ..node(name, "eu")
+    }
+}
+
+#[test]
+fn executors_go_to_different_agents_that_others_can_reach() {
+    let decide = |size, herd: &Herd, nodes: &[AgentNode]| {
+        outcome(
+            ClusterLoad::new(nodes, [herd].into_iter(), [].iter()).place(
+                &PlacementRequest::of(&with_executors(size, "", &[""; 2])),
+                nodes,
+            ),
+        )
+    };
+    let (mut herd, nodes) = (shop(), [node("a", "eu"), reachable("b"), reachable("c")]);
+    assert_eq!(
+        decide(500, &herd, &nodes),
+        "runs on `a`, with executors on `b`, `c`"
+    );
+    assert_eq!(
+        decide(4000, &herd, &nodes),
+        "runs on `a`, with executors on `b`, `c`"
+    );
+    assert_eq!(
+        decide(3000, &herd, &nodes[..2]),
+        "runs on `a`, with executors on `a`, `b`"
+    );
+    // A laptop needs no address.
+    assert_eq!(
+        decide(1500, &herd, &nodes[..1]),
+        "runs on `a`, with executors on `a`"
+    );
+    assert!(
+        decide(3000, &herd, &[node("a", "eu"), node("b", "eu")]).contains("cannot reach `a`, `b`")
+    );
+    assert!(
+        decide(4001, &herd, &nodes)
+            .contains("more or larger agents: with its executors, it needs 9.002 cores")
+    );
+    // An executor sees rows of the herd, so it has the same demands as the run.
+    let foreign = AgentNode {
+        herds: vec!["hr".to_owned()],
+        ..reachable("d")
+    };
+    herd.isolation
+        .nodes
+        .insert("zone".to_owned(), "eu".to_owned());
+    let nodes = [
+        reachable("a"),
+        AgentNode {
+            is_reachable: true,
+            ..node("b", "us")
+        },
+        AgentNode {
+            is_drained: true,
+            ..reachable("c")
+        },
+        foreign,
+    ];
+    assert_eq!(
+        decide(500, &herd, &nodes),
+        "runs on `a`, with executors on `a`"
+    );
+    herd.quotas.memory_bytes = Some(1999);
+    assert!(decide(500, &herd, &nodes).contains("quota"));
+}
+
+#[test]
+fn executors_avoid_an_agent_that_the_run_has_lost_unless_they_need_it() {
+    let nodes = [node("a", "eu"), reachable("b"), reachable("c")];
+    let decide = |size| {
+        let run = Run {
+            lost_agents: vec!["b".to_owned()],
+            ..with_executors(size, "", &[""; 2])
+        };
+        outcome(
+            ClusterLoad::new(&nodes, [].iter(), [].iter())
+                .place(&PlacementRequest::of(&run), &nodes),
+        )
+    };
+    let small = decide(500);
+    assert!(
+        small.starts_with("runs on `a`") && !small.contains("`b`"),
+        "{small}"
+    );
+    assert_eq!(decide(4000), "runs on `a`, with executors on `b`, `c`");
+}
+
+#[test]
+fn a_run_gets_all_of_its_executors_or_nothing() {
+    let nodes = [reachable("a"), reachable("b"), reachable("c")];
+    let request = PlacementRequest::of(&with_executors(3000, "", &[""; 2]));
+    let mut load = ClusterLoad::new(&nodes, [].iter(), [].iter());
+    assert_eq!(
+        outcome(load.place(&request, &nodes)),
+        "runs on `c`, with executors on `a`, `b`"
+    );
+    let before = load.clone();
+    assert!(
+        matches!(load.place(&request, &nodes), Err(WaitReason::ForRuns(reason)) if reason.contains("all of its executors"))
+    );
+    assert_eq!(load, before);
+    // The next round knows the same.
+    assert_eq!(
+        ClusterLoad::new(
+            &nodes,
+            [].iter(),
+            [with_executors(3000, "c", &["a", "b"])].iter()
+        ),
+        before
+    );
+}

@@ -1,0 +1,441 @@
+//! One scheduling round: recovers runs from lost agents, then admits, places and dispatches the
+//! waiting runs in priority order.
+
+use super::controller::Controller;
+use super::decisions::RoundRecorder;
+use super::dispatch::{RunAssignment, dispatch};
+use super::erasures::{self, ErasureHolds};
+use super::placement::{
+    AgentNode, ClusterLoad, Placement, PlacementRequest, WaitReason, outcome, prioritized, rank,
+};
+use super::runs::{add_event, change, decided_in, mark_lost};
+use super::schedules::DeploymentCache;
+use super::streams::{self, StreamSupervision};
+use super::{backfill, jobs};
+use crate::auth::rbac::find_herd;
+use crate::catalog::budgets::{self, budgets};
+use crate::catalog::deliveries::written_for;
+use crate::deploy::deployment::{DEPLOYMENTS, DeployedScenario, Deployment};
+use crate::deploy::overrides;
+use crate::store::keys::environment_id;
+use crate::store::runs::{RUNS, UPSTREAM_PHRASE, active_runs, scenario_id_of};
+use crate::store::{Barn, BarnError};
+use futures::{StreamExt, TryStreamExt, stream};
+use runi_api::v1::run::State;
+use runi_api::v1::{self as api, Budget, Run, order};
+use runi_lang::workspace::herd::Herd;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long an agent may be disconnected before its runs are rescheduled.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Concurrent writes share one Raft flush.
+const MAX_CONCURRENT_WRITES: usize = 256;
+
+/// Starts every run that can start. While `is_new_leader`, some agents may not have reconnected.
+pub(crate) async fn run_round(
+    controller: &Controller,
+    cache: &mut DeploymentCache,
+    is_new_leader: bool,
+) -> Result<(), BarnError> {
+    streams::start_due_runs(&controller.barn, cache).await?;
+
+    let queue = active_runs(&controller.barn)?;
+    if queue.is_empty() || controller.barn.check_disk_space().is_err() {
+        return Ok(());
+    }
+
+    let mut round = SchedulingRound::new(controller, cache, &queue, is_new_leader)?;
+    for (run, revision) in prioritized(queue) {
+        if let Some(reason) = round.streams.stops.get(&run.id) {
+            controller.runs.stop_stream(run, revision, reason).await?;
+        } else if run.state() == State::Running {
+            recover_if_lost(controller, run, revision).await?;
+        } else if run.state() == State::Waiting {
+            round.schedule(run, revision).await?;
+        }
+    }
+
+    round.commit().await
+}
+
+/// Requeues a running run whose agent has timed out or never received it.
+async fn recover_if_lost(
+    controller: &Controller,
+    mut run: Run,
+    revision: u64,
+) -> Result<(), BarnError> {
+    let missing_since = controller.agents.missing_since(&run.agent);
+    let reason = if missing_since.is_some_and(|since| since.elapsed() > agent_timeout()) {
+        format!("the agent `{}` is lost", run.agent)
+    } else if !controller.agents.knows(&run) {
+        // The assignment was committed, but the leader timed out before it sent the order.
+        format!("the agent `{}` did not get it", run.agent)
+    } else {
+        return Ok(());
+    };
+
+    mark_lost(&mut run, &reason);
+    controller.runs.save(&run, revision).await.map(drop)
+}
+
+/// Whether a waiting run may proceed to placement. The strings are reasons shown to users.
+enum Admission {
+    Ready,
+    Blocked(String),
+    Skip(String),
+}
+
+/// The snapshot that a round decides from, and the decisions made so far.
+struct SchedulingRound<'c> {
+    controller: &'c Controller,
+    is_new_leader: bool,
+    herds: BTreeMap<String, Herd>,
+    budgets: BTreeMap<String, Budget>,
+    nodes: Arc<[AgentNode]>,
+    holds: ErasureHolds,
+    streams: StreamSupervision,
+    /// The artifact of the newest queued run, by scenario id.
+    newest_artifacts: BTreeMap<String, String>,
+    /// Read on first use. The cache may be older than the queue.
+    deployments: BTreeMap<String, Option<Arc<Deployment>>>,
+
+    load: ClusterLoad,
+    record: RoundRecorder,
+    /// The ids of the scenarios that are running or about to start.
+    active: BTreeSet<String>,
+    /// The first run of each herd that waits for capacity.
+    first_waiting: BTreeMap<String, Run>,
+    /// Every admitted request, for the autoscaler.
+    admitted: Vec<PlacementRequest>,
+    assignments: Vec<RunAssignment>,
+    /// Runs that wait for a different reason than before, with their revisions.
+    still_waiting: Vec<(Run, u64)>,
+}
+
+impl<'c> SchedulingRound<'c> {
+    fn new(
+        controller: &'c Controller,
+        cache: &DeploymentCache,
+        queue: &[(Run, u64)],
+        is_new_leader: bool,
+    ) -> Result<Self, BarnError> {
+        let Controller {
+            barn,
+            agents,
+            membership,
+            ..
+        } = controller;
+        let runs = || queue.iter().map(|(run, _)| run);
+        let running = || runs().filter(|run| run.state() == State::Running);
+
+        let mut herds = BTreeMap::new();
+        for name in runs().map(|run| &run.herd).collect::<BTreeSet<_>>() {
+            herds.extend(find_herd(barn, name)?.map(|stored| (name.clone(), stored.herd)));
+        }
+        let budgets = budgets(barn, herds.values())?;
+
+        let drained = membership.drained()?;
+        let nodes = agents.nodes(&drained, &membership.full_nodes()?);
+        let load = ClusterLoad::new(&nodes, herds.values(), running());
+        let holds = ErasureHolds::of(barn, queue, &herds, &nodes)?;
+        let streams =
+            StreamSupervision::of(barn, &drained, cache, queue, &herds, &budgets, &holds)?;
+
+        // The queue is ordered by age, so the last entry of a scenario wins.
+        let newest_artifacts = runs()
+            .filter(|run| !takes_newest(run))
+            .map(|run| (scenario_id_of(run), run.artifact.clone()))
+            .collect();
+        let active = running()
+            .filter(|run| !run.job().is_preview())
+            .map(scenario_id_of)
+            .collect();
+
+        Ok(Self {
+            controller,
+            is_new_leader,
+            herds,
+            budgets,
+            nodes: nodes.into(),
+            holds,
+            streams,
+            newest_artifacts,
+            deployments: BTreeMap::new(),
+            record: RoundRecorder::new(load.clone()),
+            load,
+            active,
+            first_waiting: BTreeMap::new(),
+            admitted: Vec::new(),
+            assignments: Vec::new(),
+            still_waiting: Vec::new(),
+        })
+    }
+
+    /// Skips, delays or places one waiting run.
+    async fn schedule(&mut self, mut run: Run, revision: u64) -> Result<(), BarnError> {
+        if self.is_superseded(&run) {
+            let reason = "a newer version of the scenario runs instead";
+            return self.skip(run, revision, reason).await;
+        }
+
+        let deployment = self.deployment_of(&run)?;
+        let declared = deployment
+            .as_deref()
+            .and_then(|deployment| Some((deployment, jobs::needs(deployment, &run)?)));
+        let Some((deployment, deployed)) = declared else {
+            let reason = "the scenario is not declared any more";
+            return self.skip(run, revision, reason).await;
+        };
+
+        match self.admit(&run, &deployed)? {
+            Admission::Ready => self.place(run, revision, deployment, &deployed),
+            Admission::Skip(reason) => self.skip(run, revision, &reason).await,
+            Admission::Blocked(reason) => {
+                if run.reason != reason {
+                    run.reason.clone_from(&reason);
+                    add_event(&mut run, reason);
+                    self.still_waiting.push((run, revision));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn is_superseded(&self, run: &Run) -> bool {
+        let newest = self.newest_artifacts.get(&scenario_id_of(run));
+        !takes_newest(run)
+            && run.following.is_none()
+            && newest.is_some_and(|newest| *newest != run.artifact)
+    }
+
+    fn deployment_of(&mut self, run: &Run) -> Result<Option<Arc<Deployment>>, BarnError> {
+        let id = environment_id(&run.workspace, &run.environment);
+        if let Some(known) = self.deployments.get(&id) {
+            return Ok(known.clone());
+        }
+
+        let deployment = DEPLOYMENTS
+            .key(&id)
+            .value(&self.controller.barn)?
+            .map(Arc::new);
+        self.deployments.insert(id, deployment.clone());
+        Ok(deployment)
+    }
+
+    async fn skip(&self, mut run: Run, revision: u64, reason: &str) -> Result<(), BarnError> {
+        change(&mut run, State::Skipped, reason);
+        self.controller.runs.save(&run, revision).await.map(drop)
+    }
+
+    /// Checks everything except capacity.
+    fn admit(&self, run: &Run, deployed: &DeployedScenario) -> Result<Admission, BarnError> {
+        if !run.interval.is_empty() && !backfill::fits(run, deployed) {
+            let reason = "the scenario has another interval or another herd now";
+            return Ok(Admission::Skip(reason.to_owned()));
+        }
+        if let Some(reason) = self.holds.reason(run, &self.active) {
+            return Ok(Admission::Blocked(reason));
+        }
+
+        // Both runs would write the same outputs.
+        if self.active.contains(&scenario_id_of(run)) && !run.job().is_preview() {
+            let reason = "waits for an earlier run of the same scenario";
+            return Ok(Admission::Blocked(reason.to_owned()));
+        }
+
+        match check_upstream(&self.controller.barn, run)? {
+            Admission::Ready => {}
+            other => return Ok(other),
+        }
+
+        // Erasures have legal deadlines, so budgets do not apply to them.
+        if !run.job().is_for_herd()
+            && let Some(reason) = self.budgets.get(&run.herd).and_then(budgets::stop)
+        {
+            return Ok(Admission::Blocked(reason));
+        }
+
+        // Small runs must not starve a large run with a higher priority.
+        if let Some(first) = self.first_waiting.get(&run.herd)
+            && rank(first) > rank(run)
+        {
+            let reason = format!(
+                "waits for `{}`, which has a higher priority",
+                first.scenario
+            );
+            return Ok(Admission::Blocked(reason));
+        }
+
+        Ok(Admission::Ready)
+    }
+
+    /// Sizes an admitted run and looks for an agent with enough capacity.
+    fn place(
+        &mut self,
+        mut run: Run,
+        revision: u64,
+        deployment: &Deployment,
+        deployed: &DeployedScenario,
+    ) -> Result<(), BarnError> {
+        let (barn, nodes) = (&self.controller.barn, Arc::clone(&self.nodes));
+
+        // Quotas and overrides may have changed since the run was created.
+        let herd = self.herds.get(&run.herd);
+        overrides::prepare(barn, &mut run, deployed, herd)?;
+        if run.job().is_for_herd() {
+            erasures::fit(barn, &mut run, deployment, herd, &nodes)?;
+        }
+
+        let request = PlacementRequest::of(&run);
+        self.admitted.push(request.clone());
+        match self.load.place(&request, &nodes) {
+            Ok(placement) => {
+                self.record.add(request);
+                self.assign(run, revision, &placement, deployment, deployed)?;
+            }
+            Err(WaitReason::ForNodes(_)) if self.is_new_leader => {}
+            Err(wait) => self.wait_for_capacity(run, revision, request, wait),
+        }
+        Ok(())
+    }
+
+    fn wait_for_capacity(
+        &mut self,
+        mut run: Run,
+        revision: u64,
+        request: PlacementRequest,
+        wait: WaitReason,
+    ) {
+        let mut hint = String::new();
+        if matches!(wait, WaitReason::ForRuns(_)) {
+            hint = self
+                .streams
+                .in_the_way(&run.herd, self.load.is_within_quotas(&request));
+            self.first_waiting
+                .entry(run.herd.clone())
+                .or_insert_with(|| run.clone());
+        }
+
+        let decision = outcome(Err(wait));
+        let reason = format!("{decision}{hint}");
+        if run.reason == reason {
+            return;
+        }
+
+        // The event omits the hint, because a replay of the round cannot reproduce it.
+        run.reason = reason;
+        add_event(&mut run, decision);
+        self.record.add(request);
+        decided_in(&mut run, &self.record.id);
+        self.still_waiting.push((run, revision));
+    }
+
+    fn assign(
+        &mut self,
+        mut run: Run,
+        revision: u64,
+        placement: &Placement<'_>,
+        deployment: &Deployment,
+        deployed: &DeployedScenario,
+    ) -> Result<(), BarnError> {
+        let barn = &self.controller.barn;
+        if let Some(warning) = self.budgets.get(&run.herd).and_then(budgets::warning) {
+            add_event(&mut run, warning);
+        }
+
+        run.agent.clone_from(&placement.agent.name);
+        for (executor, node) in run.executors.iter_mut().zip(&placement.executors) {
+            executor.agent.clone_from(&node.name);
+        }
+        if takes_newest(&run) {
+            run.artifact.clone_from(&deployment.artifact);
+            run.again |= backfill::reads_new_rows(barn, &run)?;
+        }
+
+        if !run.job().is_preview() {
+            self.active.insert(scenario_id_of(&run));
+        }
+        let herd = self.herds.get(&run.herd);
+        self.assignments.push(RunAssignment {
+            revision,
+            round: self.record.id.clone(),
+            secrets: deployed.secrets.clone(),
+            outputs: deployment.outputs.clone().unwrap_or_default(),
+            network: herd
+                .map(|herd| herd.isolation.network.clone())
+                .unwrap_or_default(),
+            doubts: self.holds.doubts(&run),
+            written: written_for(barn, deployment, deployed)?,
+            run,
+        });
+        Ok(())
+    }
+
+    /// Stores the decisions and sends the assigned runs to their agents.
+    async fn commit(self) -> Result<(), BarnError> {
+        let controller = self.controller;
+        controller.agents.set_ready(self.admitted);
+        self.record.store(&controller.barn, &self.nodes).await?;
+
+        // Wait forevery dispatch even if one fails: some runs are already stored as running.
+        let policy = controller.artifacts.run_policy()?;
+        let dispatched: Vec<_> = stream::iter(self.assignments)
+            .map(|assignment| dispatch(controller, assignment, &policy))
+            .buffer_unordered(MAX_CONCURRENT_WRITES)
+            .collect()
+            .await;
+        dispatched.into_iter().collect::<Result<(), _>>()?;
+
+        stream::iter(self.still_waiting).map(|(run, revision)| async move { controller.runs.save(&run, revision).await.map(drop) }).buffer_unordered(MAX_CONCURRENT_WRITES).try_collect().await
+    }
+}
+
+/// Debug builds let tests override the timeout, in seconds.
+fn agent_timeout() -> Duration {
+    let seconds =
+        cfg!(debug_assertions).then(|| std::env::var("RUNI_TEST_AGENT_TIMEOUT").ok()?.parse().ok());
+    seconds.flatten().map_or(AGENT_TIMEOUT, Duration::from_secs)
+}
+
+/// Whether a run gets the newest version of its scenario, because no other run would process its
+/// interval or do its job.
+fn takes_newest(run: &Run) -> bool {
+    !run.interval.is_empty() || run.job().is_some()
+}
+
+/// Checks the upstream runs whose outputs a run reads.
+fn check_upstream(barn: &Barn, run: &Run) -> Result<Admission, BarnError> {
+    let mut waiting = None;
+    for id in &run.after {
+        // Old runs are removed only after they have ended.
+        let Some((before, _)) = RUNS.get(barn, id)? else {
+            continue;
+        };
+        match before.state() {
+            State::Succeeded => {}
+            State::Running
+                if before
+                    .following
+                    .as_ref()
+                    .is_some_and(|following| following.caught_up) => {}
+            State::Waiting | State::Running | State::Unspecified => {
+                waiting = Some(format!("waits for `{}`", before.scenario))
+            }
+            State::Failed => {
+                return Ok(Admission::Skip(format!(
+                    "`{}`, {UPSTREAM_PHRASE}, has failed",
+                    before.scenario
+                )));
+            }
+            State::Cancelled | State::Skipped => {
+                return Ok(Admission::Skip(format!(
+                    "`{}`, {UPSTREAM_PHRASE}, did not run",
+                    before.scenario
+                )));
+            }
+        }
+    }
+    Ok(waiting.map_or(Admission::Ready, Admission::Blocked))
+}

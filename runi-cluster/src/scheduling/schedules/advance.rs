@@ -1,0 +1,237 @@
+//! Evaluates all schedules of a deployment. This is a pure function, so tests can simulate months.
+
+use super::inputs::DownstreamScenario;
+use super::state::{DueRun, ScenarioActivity, ScheduleDecision, ScheduleState};
+use super::{STARTED_BY, time_text, timestamp};
+use crate::deploy::deployment::Deployment;
+use crate::scheduling::backfill::{MAX_RUNS, overlap, text};
+use crate::scheduling::runs::{add_event, change, new_run};
+use runi_api::v1::{Run, run};
+use runi_model::graph::Graph;
+use runi_model::interval::Interval;
+use runi_model::schedule::{Overlap, Trigger};
+use std::collections::BTreeMap;
+
+/// Runs of one deployment, by scenario.
+#[derive(Debug, Default)]
+pub(super) struct RunsByScenario(BTreeMap<String, Vec<Run>>);
+
+impl RunsByScenario {
+    pub(super) fn of(&self, scenario: &str) -> &[Run] {
+        self.0.get(scenario).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    pub(super) fn add(&mut self, run: Run) {
+        self.0.entry(run.scenario.clone()).or_default().push(run);
+    }
+}
+
+impl FromIterator<Run> for RunsByScenario {
+    fn from_iter<I: IntoIterator<Item = Run>>(all: I) -> Self {
+        let mut runs = Self::default();
+        all.into_iter().for_each(|run| runs.add(run));
+        runs
+    }
+}
+
+/// What has to be stored together.
+#[derive(Debug, Default)]
+pub(super) struct ScheduleChanges {
+    /// Of each scenario that has a schedule.
+    pub states: BTreeMap<String, ScheduleState>,
+    /// New runs. Those that are skipped from the start tell people what was left out.
+    pub runs: Vec<Run>,
+    /// The ids of runs that have to stop.
+    pub cancelled: Vec<String>,
+}
+
+/// A run's interval. If it names none, it processes the last one that is complete when it starts.
+pub(super) fn interval_of(run: &Run, deployment: &Deployment) -> Option<Interval> {
+    let unit = deployment.scenarios.get(&run.scenario)?.interval?;
+    run.interval.parse().ok().or_else(|| {
+        Some(
+            unit.containing(run.started.or(run.created)?.seconds)
+                .previous(),
+        )
+    })
+}
+
+/// `active` are the runs that have not ended, and `ended` those that have since the last call, in
+/// this order.
+pub(super) fn advance(
+    deployment: &Deployment,
+    mut states: BTreeMap<String, ScheduleState>,
+    mut active: RunsByScenario,
+    ended: &RunsByScenario,
+    ids: &mut impl Iterator<Item = String>,
+    now: i64,
+) -> ScheduleChanges {
+    let mut changes = ScheduleChanges::default();
+    // For each herd, the runs that wait behind another one of their scenario.
+    let mut backlogs: BTreeMap<&String, usize> = BTreeMap::new();
+    for (name, deployed) in &deployment.scenarios {
+        *backlogs.entry(&deployed.herd).or_default() += active.of(name).len().saturating_sub(1);
+    }
+    for name in writers_first(deployment) {
+        let Some(deployed) = deployment.scenarios.get(name) else {
+            continue;
+        };
+        let Some(schedule) = &deployed.schedule else {
+            continue;
+        };
+        let mut state = match states.remove(name) {
+            Some(state) => state.adapted(schedule, deployed.interval, now),
+            None => ScheduleState::new(schedule, deployed.interval, now),
+        };
+        for run in ended
+            .of(name)
+            .iter()
+            .filter(|run| run.state() == run::State::Succeeded)
+        {
+            state.succeeded(run, interval_of(run, deployment));
+        }
+        let reader = DownstreamScenario {
+            deployment,
+            name,
+            deployed,
+            active: &active,
+            ended,
+        };
+        state.inputs.notice(&reader);
+        state.served(&reader);
+        let is_replaced = |run: &Run| {
+            run.interval
+                == text(
+                    deployed
+                        .interval
+                        .map(|unit| unit.containing(now).previous()),
+                )
+        };
+        let busy = match active.of(name) {
+            [] => ScenarioActivity::No,
+            own if schedule.overlap == Overlap::Cancel && !own.iter().all(is_replaced) => {
+                ScenarioActivity::Irreplaceable
+            }
+            own if own.iter().all(|run| run.due.is_some()) => ScenarioActivity::Schedule,
+            _ => ScenarioActivity::Irreplaceable,
+        };
+        // An interval is done for good, so its run must not come before that of its writer.
+        let writers = deployed
+            .after
+            .iter()
+            .filter(|_| deployed.interval.is_some());
+        let behind = writers
+            .filter_map(|writer| {
+                Some((
+                    changes
+                        .states
+                        .get(writer)?
+                        .next
+                        .filter(|next| *next <= now)?,
+                    writer,
+                ))
+            })
+            .min();
+        state.waits.clear();
+        let backlog = backlogs.entry(&deployed.herd).or_default();
+        let undecided = (*backlog >= MAX_RUNS).then(|| state.clone());
+        let mut decision = match schedule.trigger {
+            _ if state.paused_by.is_some() => ScheduleDecision {
+                skipped: state.give_up(schedule, now).into_iter().collect(),
+                ..ScheduleDecision::default()
+            },
+            // A change must fit into a message between servers. The next call continues here.
+            _ if changes.runs.len() >= MAX_RUNS => ScheduleDecision::default(),
+            Trigger::Cron { .. } => state.by_clock(
+                schedule,
+                busy,
+                behind.map(|(time, writer)| (time, reader.named(writer))),
+                now,
+            ),
+            Trigger::Inputs => state.by_inputs(schedule, &reader, busy, now),
+        };
+        // All herds share the queue. A single run still starts, so that one scenario that catches
+        // up does not stop the others.
+        if let Some(undecided) = undecided.filter(|_| decision.runs.len() > 1) {
+            (state, decision) = (undecided, ScheduleDecision::default());
+            "waits until other scenarios of its herd have caught up".clone_into(&mut state.waits);
+        }
+        *backlog += decision.runs.len().saturating_sub(1);
+        if decision.cancels {
+            changes.cancelled.extend(
+                active
+                    .of(name)
+                    .iter()
+                    .filter(|run| run.cancelled_by.is_empty())
+                    .map(|run| run.id.clone()),
+            );
+        }
+        let new = |id: String| Run {
+            created: Some(timestamp(now)),
+            ..new_run(id, deployment, name, deployed, STARTED_BY, None)
+        };
+        for (reason, id) in decision.skipped.into_iter().zip(&mut *ids) {
+            let mut run = Run {
+                events: Vec::new(),
+                ..new(id)
+            };
+            change(&mut run, run::State::Skipped, reason);
+            changes.runs.push(run);
+        }
+        for (
+            DueRun {
+                interval,
+                time: due,
+                caused,
+            },
+            id,
+        ) in decision.runs.into_iter().zip(&mut *ids)
+        {
+            let mut run = Run {
+                interval: text(interval),
+                due: Some(timestamp(due)),
+                caused: caused.map(timestamp),
+                ..new(id)
+            };
+            if schedule.trigger == Trigger::Inputs {
+                // The interval may be done, but with the earlier inputs.
+                run.again = interval.is_some();
+            } else {
+                // With the same pattern, a writer and its reader are due at the same time.
+                let writers = deployed.after.iter().flat_map(|writer| active.of(writer));
+                let writers = writers.filter(|writer| {
+                    writer.due.is_some() || interval.is_some() && !writer.interval.is_empty()
+                });
+                let read = writers.filter(|writer| {
+                    overlap(writer.interval.parse().ok(), interval)
+                        && !changes.cancelled.contains(&writer.id)
+                });
+                run.after = read.map(|writer| writer.id.clone()).collect();
+            }
+            add_event(&mut run, format!("was due at {}", time_text(due)));
+            active.add(run.clone());
+            changes.runs.push(run);
+        }
+        changes.states.insert(name.clone(), state);
+    }
+    changes
+}
+
+fn writers_first(deployment: &Deployment) -> Vec<&String> {
+    let names: Vec<&String> = deployment.scenarios.keys().collect();
+    let writers = deployment.scenarios.values().map(|reader| {
+        reader
+            .after
+            .iter()
+            .filter_map(|name| names.binary_search(&name).ok())
+            .collect()
+    });
+    match Graph::from_upstream(writers.collect()).order(&(0..names.len()).collect()) {
+        Ok(order) => order
+            .into_iter()
+            .filter_map(|at| names.get(at).copied())
+            .collect(),
+        // The compiler rejects cycles.
+        Err(_) => names,
+    }
+}

@@ -1,0 +1,403 @@
+//! Creates runs from cron and `after=inputs` schedules, on the leader.
+//!
+//! New runs and the new schedule state are committed in one conditional transaction, so each tick
+//! fires exactly once, even with two would-be leaders. A finished run leaves a marker that the same
+//! transaction consumes, so no completion is missed.
+
+mod advance;
+mod inputs;
+mod state;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use state::ScheduleState;
+
+use super::run_manager::RunManager;
+use super::runs::cancel;
+use crate::deploy::deployment::{DEPLOYMENTS, Deployment, deployment_key};
+use crate::store::keys::scenario_id;
+use crate::store::runs::{
+    ENDED, QUEUE, RUNS, active_runs, has_ended, latest_key, latest_run, put_run,
+};
+use crate::store::table::{Table, TableRow};
+use crate::store::{Barn, BarnError, Transaction};
+use crate::util::seconds_now;
+use advance::{RunsByScenario, advance};
+use prost_types::Timestamp;
+use runi_api::v1::{self as api, Run, run};
+use runi_telemetry::Work;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const SCHEDULES: Table<ScheduleState> = Table::new("schedules/");
+
+pub(crate) fn schedule_table(workspace: &str, environment: &str) -> Table<ScheduleState> {
+    SCHEDULES.with_prefix(&scenario_id(workspace, environment, ""))
+}
+
+/// Who starts the runs. No account has this name.
+const STARTED_BY: &str = "its schedule";
+/// How often the leader looks at the clock. A timer for the next time would not notice that the
+/// node has slept.
+const TICK: Duration = Duration::from_millis(250);
+
+fn timestamp(seconds: i64) -> Timestamp {
+    Timestamp { seconds, nanos: 0 }
+}
+
+fn time_text(seconds: i64) -> String {
+    timestamp(seconds).to_string()
+}
+
+/// The background loop. It never returns.
+pub(crate) async fn run(runs: RunManager) {
+    let barn = &runs.barn;
+    let mut deployments = DeploymentCache::default();
+    // The revision and the minute of the last decision. Patterns have no seconds.
+    let mut decided = None;
+    loop {
+        tokio::time::sleep(TICK).await;
+        let (revision, now) = (*barn.revisions().borrow(), seconds_now());
+        if !barn.is_leader() || barn.check_disk_space().is_err() {
+            decided = None;
+            continue;
+        }
+        let is_same = |seen| {
+            !QUEUE.changed_since(barn, seen)
+                && !SCHEDULES.changed_since(barn, seen)
+                && !DEPLOYMENTS.changed_since(barn, seen)
+        };
+        if decided.is_some_and(|(seen, minute)| minute == now / 60 && is_same(seen)) {
+            decided = Some((revision, now / 60));
+            continue;
+        }
+        decided = None;
+        let made = async {
+            barn.catch_up().await?;
+            let mut is_complete = true;
+            for ScheduleUpdate {
+                transaction,
+                stopped,
+            } in prepare(barn, &mut deployments, now)?
+            {
+                let is_stored = runs
+                    .commit_runs(
+                        transaction,
+                        stopped.iter().map(|run| (run, Work::default())).collect(),
+                    )
+                    .await?;
+                for run in stopped
+                    .into_iter()
+                    .filter(|run| is_stored && !has_ended(run))
+                {
+                    runs.agents.cancel(&run);
+                }
+                is_complete &= is_stored;
+            }
+            Ok::<_, BarnError>(is_complete)
+        };
+        match made.await {
+            Ok(is_complete) => decided = is_complete.then_some((revision, now / 60)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot start the runs of schedules");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+    }
+}
+
+/// The deployments by key, with their revisions. They are large, and rarely change.
+#[derive(Default)]
+pub(crate) struct DeploymentCache {
+    read_at: Option<u64>,
+    pub all: BTreeMap<String, (Deployment, u64)>,
+    /// Those that had nothing to store, with the minute and the revisions of all that this was
+    /// decided from.
+    quiet: BTreeMap<String, (i64, [Vec<u64>; 4])>,
+}
+
+impl DeploymentCache {
+    pub(crate) fn update(&mut self, barn: &Barn) -> Result<(), BarnError> {
+        let revision = *barn.revisions().borrow();
+        if self
+            .read_at
+            .is_none_or(|seen| DEPLOYMENTS.changed_since(barn, seen))
+        {
+            let entries = DEPLOYMENTS.rows(barn)?.into_iter();
+            self.all = entries
+                .map(|entry| Ok((entry.key.clone(), (entry.decode()?, entry.revision))))
+                .collect::<Result<_, BarnError>>()?;
+        }
+        self.read_at = Some(revision);
+        Ok(())
+    }
+}
+
+/// A change of the schedules of one deployment.
+struct ScheduleUpdate {
+    transaction: Transaction,
+    /// The runs that it cancels or skips. Those that wait end with it, and the agents of the others
+    /// have to be told afterwards.
+    stopped: Vec<Run>,
+}
+
+/// Computes the updates that are due at `now`.
+fn prepare(
+    barn: &Barn,
+    deployments: &mut DeploymentCache,
+    now: i64,
+) -> Result<Vec<ScheduleUpdate>, BarnError> {
+    deployments.update(barn)?;
+    // The order matters. If someone else starts runs in the meantime, the revision of their state
+    // is outdated. A run that ends in the meantime is in both lists.
+    let stored = SCHEDULES.rows(barn)?;
+    // The first schedule has no state yet, but it must not overlook the runs of `runi apply`.
+    let has_schedule = |(deployment, _): &(Deployment, u64)| {
+        deployment
+            .scenarios
+            .values()
+            .any(|deployed| deployed.schedule.is_some())
+    };
+    let queue = if stored.is_empty() && !deployments.all.values().any(has_schedule) {
+        Vec::new()
+    } else {
+        active_runs(barn)?
+    };
+    let mut ends = ENDED.rows(barn)?;
+    ends.sort_by_key(|end| end.revision);
+    let mut ids = RUNS.new_ids(barn)?;
+    let (mut ended, mut rest): (BTreeMap<String, Vec<(Run, u64)>>, _) =
+        (BTreeMap::new(), Transaction::default());
+    for end in ends {
+        let run = RUNS.get(barn, end.id())?;
+        match run.map(|(run, _)| {
+            (
+                deployment_key(&run.workspace, &run.environment).to_string(),
+                run,
+            )
+        }) {
+            Some((key, run)) if deployments.all.contains_key(&key) => {
+                ended.entry(key).or_default().push((run, end.revision))
+            }
+            _ => rest = rest.require(&end.key, end.revision).remove(end.key),
+        }
+    }
+    let mut active: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
+    // A stream always has a run, so no schedule can wait until it has none.
+    for (run, revision) in queue
+        .into_iter()
+        .filter(|(run, _)| !run.job().is_some() && run.following.is_none())
+    {
+        active
+            .entry(deployment_key(&run.workspace, &run.environment).to_string())
+            .or_default()
+            .push((run, revision));
+    }
+    let mut prepared = vec![ScheduleUpdate {
+        transaction: rest,
+        stopped: Vec::new(),
+    }];
+    let was_quiet = std::mem::take(&mut deployments.quiet);
+    for (key, (deployment, revision)) in &deployments.all {
+        let table = schedule_table(&deployment.workspace, &deployment.environment);
+        let from = stored
+            .get(stored.partition_point(|entry| entry.key.as_str() < table.prefix())..)
+            .unwrap_or_default();
+        let own: Vec<&TableRow<ScheduleState>> = from
+            .iter()
+            .take_while(|entry| entry.key.starts_with(table.prefix()))
+            .collect();
+        let (active, ended) = (
+            active.remove(key).unwrap_or_default(),
+            ended.remove(key).unwrap_or_default(),
+        );
+        let [of_active, of_ended] = [&active, &ended].map(|runs| {
+            runs.iter()
+                .map(|(_, revision)| *revision)
+                .collect::<Vec<u64>>()
+        });
+        let seen = (
+            now / 60,
+            [
+                vec![*revision],
+                own.iter().map(|entry| entry.revision).collect(),
+                of_active,
+                of_ended,
+            ],
+        );
+        if was_quiet.get(key) != Some(&seen) {
+            match prepare_one(deployment, *revision, &own, &active, ended, &mut ids, now) {
+                Ok(one) if one.transaction.is_empty() => {}
+                Ok(one) => {
+                    prepared.push(one);
+                    continue;
+                }
+                // The other workspaces continue.
+                Err(error) => {
+                    tracing::warn!(%error, deployment = %key, "cannot start the runs of schedules")
+                }
+            }
+        }
+        deployments.quiet.insert(key.clone(), seen);
+    }
+    prepared.retain(|prepared| !prepared.transaction.is_empty());
+    Ok(prepared)
+}
+
+/// Computes the update for one deployment.
+fn prepare_one(
+    deployment: &Deployment,
+    revision: u64,
+    stored: &[&TableRow<ScheduleState>],
+    active: &[(Run, u64)],
+    ended: Vec<(Run, u64)>,
+    ids: &mut impl Iterator<Item = String>,
+    now: i64,
+) -> Result<ScheduleUpdate, BarnError> {
+    let table = schedule_table(&deployment.workspace, &deployment.environment);
+    let (mut states, mut revisions) = (BTreeMap::new(), BTreeMap::new());
+    for entry in stored {
+        let name = entry.key.strip_prefix(table.prefix()).unwrap_or_default();
+        states.insert(name.to_owned(), entry.decode()?);
+        revisions.insert(name, entry.revision);
+    }
+    let mut transaction = Transaction::default().require(
+        deployment_key(&deployment.workspace, &deployment.environment),
+        revision,
+    );
+    for (run, revision) in &ended {
+        transaction = transaction
+            .require(ENDED.key(&run.id), *revision)
+            .remove(ENDED.key(&run.id));
+    }
+    let mut stopped = Vec::new();
+    if states.is_empty()
+        && deployment
+            .scenarios
+            .values()
+            .all(|deployed| deployed.schedule.is_none())
+    {
+        return Ok(ScheduleUpdate {
+            transaction,
+            stopped,
+        });
+    }
+    let ended: RunsByScenario = ended.into_iter().map(|(run, _)| run).collect();
+    let changes = advance(
+        deployment,
+        states.clone(),
+        active.iter().map(|(run, _)| run.clone()).collect(),
+        &ended,
+        ids,
+        now,
+    );
+    for name in states
+        .keys()
+        .filter(|name| !changes.states.contains_key(*name))
+    {
+        transaction = transaction.remove(table.key(&name));
+    }
+    for (name, state) in changes
+        .states
+        .iter()
+        .filter(|(name, state)| states.get(*name) != Some(state))
+    {
+        let key = table.key(&name);
+        transaction = transaction
+            .require(
+                &key,
+                revisions.get(name.as_str()).copied().unwrap_or_default(),
+            )
+            .try_put(&key, state)?;
+    }
+    for (mut run, revision) in active
+        .iter()
+        .filter(|(run, _)| changes.cancelled.contains(&run.id))
+        .cloned()
+    {
+        cancel(&mut run, STARTED_BY);
+        transaction = put_run(transaction.require(RUNS.key(&run.id), revision), &run);
+        stopped.push(run);
+    }
+    for run in changes.runs {
+        transaction = put_run(transaction, &run);
+        if has_ended(&run) {
+            stopped.push(run);
+        } else {
+            transaction = transaction.put(&latest_key(&run), &run.id);
+        }
+    }
+    Ok(ScheduleUpdate {
+        transaction,
+        stopped,
+    })
+}
+
+/// The schedules of a deployment, with how late they are at this time. The caller has to hide those
+/// of other herds.
+pub(crate) fn describe(
+    barn: &Barn,
+    deployment: &Deployment,
+    now: i64,
+) -> Result<Vec<api::Schedule>, BarnError> {
+    let Deployment {
+        workspace,
+        environment,
+        ..
+    } = deployment;
+    let mut described = Vec::new();
+    for (name, deployed) in &deployment.scenarios {
+        let Some(schedule) = &deployed.schedule else {
+            continue;
+        };
+        let mut one = api::Schedule {
+            workspace: workspace.clone(),
+            environment: environment.clone(),
+            scenario: name.clone(),
+            herd: deployed.herd.clone(),
+            rule: schedule.to_string(),
+            ..api::Schedule::default()
+        };
+        if let Some((state, _)) = schedule_table(workspace, environment)
+            .key(&name)
+            .get(barn)?
+        {
+            one.late_seconds = state.lateness(schedule, now);
+            (one.next, one.last) = (
+                state.next.map(timestamp),
+                state.last.map(|(due, _)| timestamp(due)),
+            );
+            (one.paused_by, one.reason) = (state.paused_by.unwrap_or_default(), state.waits);
+        }
+        if one.late_seconds > 0 && one.reason.is_empty() {
+            one.reason = trouble(barn, &one)?
+                .unwrap_or_else(|| "no run has succeeded since it was due".to_owned());
+        }
+        described.push(one);
+    }
+    Ok(described)
+}
+
+/// The states of the schedules in an environment, by scenario.
+pub(crate) fn states(
+    barn: &Barn,
+    workspace: &str,
+    environment: &str,
+) -> Result<BTreeMap<String, ScheduleState>, BarnError> {
+    let table = schedule_table(workspace, environment);
+    let state = |entry: &TableRow<ScheduleState>| Ok((entry.id().to_owned(), entry.decode()?));
+    table.rows(barn)?.iter().map(state).collect()
+}
+
+/// What has become of the last run of a scenario, unless it has succeeded.
+fn trouble(barn: &Barn, schedule: &api::Schedule) -> Result<Option<String>, BarnError> {
+    let (run, _) = latest_run(
+        barn,
+        &schedule.workspace,
+        &schedule.environment,
+        &schedule.scenario,
+    )?;
+    Ok(run
+        .filter(|run| run.state() != run::State::Succeeded && run.herd == schedule.herd)
+        .map(|run| run.reason))
+}

@@ -1,0 +1,250 @@
+//! Usage accounting and telemetry for finished attempts and runs.
+//!
+//! Usage is counted exactly once, in the transaction that ends the attempt. Telemetry is
+//! best-effort and never delays a run.
+
+use super::run_manager::RunManager;
+use crate::catalog::cost;
+use crate::deploy::deployment::{DEPLOYMENTS, Deployment};
+use crate::store::keys::scenario_key;
+use crate::store::runs::{RUNS, has_ended, reserved};
+use crate::store::table::Table;
+use crate::store::{Barn, BarnError, Transaction};
+use prost_types::Timestamp;
+use runi_api::v1::run::State;
+use runi_api::v1::{Run, SliceUsage, Usage};
+use runi_model::name::slug;
+use runi_telemetry::{Attempt, Cause, Scenario, Slice, Telemetry, Totals, Work};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant, SystemTime};
+
+pub(crate) const TOTALS: Table<Totals> = Table::new("totals/");
+
+/// Adds what the current attempt has used, unless the run has this already.
+pub(crate) fn end_attempt(run: &mut Run, usage: Usage) {
+    if run
+        .usage
+        .last()
+        .is_none_or(|last| last.attempt < run.attempt)
+    {
+        run.usage.push(Usage {
+            attempt: run.attempt,
+            agent: run.agent.clone(),
+            started: run.started,
+            ..usage
+        });
+    }
+}
+
+fn time(time: Option<Timestamp>) -> SystemTime {
+    time.and_then(|time| time.try_into().ok())
+        .unwrap_or_else(SystemTime::now)
+}
+
+fn attempt(usage: &Usage) -> Attempt {
+    let slice = |slice: &SliceUsage| Slice {
+        step: slice.step.clone(),
+        cpu_ms: slice.cpu_ms,
+        throttled_ms: slice.throttled_ms,
+        peak_memory: slice.peak_memory,
+    };
+    Attempt {
+        agent: usage.agent.clone(),
+        started: time(usage.started),
+        duration: Duration::from_millis(usage.duration_ms),
+        cause: Cause::named(&usage.cause),
+        slices: usage.slices.iter().map(slice).collect(),
+    }
+}
+
+fn described(run: &Run, work: Work) -> runi_telemetry::Run {
+    // Other events can have the message of an error.
+    let decisions = run.events.iter().filter(|event| !event.round.is_empty());
+    runi_telemetry::Run {
+        id: run.id.parse().unwrap_or_default(),
+        scenario: Scenario {
+            herd: run.herd.clone(),
+            workspace: run.workspace.clone(),
+            environment: run.environment.clone(),
+            name: run.scenario.clone(),
+        },
+        created: time(run.created),
+        parent: run.traceparent.parse().ok(),
+        decisions: decisions
+            .map(|event| (time(event.time), event.message.clone()))
+            .collect(),
+        attempts: run.usage.iter().map(attempt).collect(),
+        work,
+    }
+}
+
+/// Why a run has ended. `attempt` is the one that has ended with it.
+fn cause(run: &Run, attempt: Option<&Attempt>) -> Cause {
+    match (run.state(), attempt.map(|attempt| attempt.cause)) {
+        (State::Succeeded, _) => Cause::Success,
+        (State::Cancelled, _) => Cause::Cancelled,
+        (State::Skipped, _) => Cause::Skipped,
+        (_, None | Some(Cause::Success | Cause::Cancelled)) => Cause::Error,
+        (_, Some(cause)) => cause,
+    }
+}
+
+/// What a change of its state has done to a run.
+struct RunTransition {
+    run: runi_telemetry::Run,
+    /// The attempt that has ended with it.
+    attempt: Option<Attempt>,
+    start: Option<SystemTime>,
+    end: Option<(Cause, SystemTime)>,
+}
+
+impl RunTransition {
+    /// `None` if the stored run has the same state.
+    fn of(barn: &Barn, run: &Run, work: Work) -> Result<Option<Self>, BarnError> {
+        let before = RUNS
+            .get(barn, &run.id)?
+            .map(|(before, _)| before)
+            .unwrap_or_default();
+        if before.state == run.state {
+            return Ok(None);
+        }
+        let told = described(run, work);
+        let attempt = told.attempts.get(before.usage.len()).cloned();
+        let end = has_ended(run).then(|| (cause(run, attempt.as_ref()), time(run.ended)));
+        // A run that ends without an attempt has to start for its receivers, too.
+        let start = (before.attempt == 0 && (run.attempt > 0 || end.is_some()))
+            .then(|| time(run.started.or(run.ended)));
+        Ok(Some(Self {
+            run: told,
+            attempt,
+            start,
+            end,
+        }))
+    }
+
+    fn tell(&self, telemetry: &Telemetry) {
+        if let Some(time) = self.start {
+            telemetry.started(&self.run, time);
+        }
+        match self.end {
+            Some((cause, time)) => telemetry.ended(&self.run, cause, time),
+            None if self.attempt.is_some() => telemetry.repeated(&self.run, SystemTime::now()),
+            None => {}
+        }
+    }
+}
+
+impl RunManager {
+    /// Commits a transaction that changes a run, and requires its revision. `false` if its
+    /// conditions do not hold, or if another run has changed the same sums at the same time. `work`
+    /// is what the agent has reported.
+    pub(crate) async fn commit_run(
+        &self,
+        transaction: Transaction,
+        run: &Run,
+        work: Work,
+    ) -> Result<bool, BarnError> {
+        self.commit_runs(transaction, vec![(run, work)]).await
+    }
+
+    /// Like [`Self::commit_run`] for several runs, of which at most one ends an attempt. Every
+    /// transaction that ends a run must go through here.
+    pub(crate) async fn commit_runs(
+        &self,
+        mut transaction: Transaction,
+        runs: Vec<(&Run, Work)>,
+    ) -> Result<bool, BarnError> {
+        // The totals of scenarios with their revisions, and whether they have changed.
+        let mut sums: BTreeMap<String, ((Totals, u64), bool)> = BTreeMap::new();
+        let mut transitions = Vec::new();
+        for (run, work) in runs {
+            let Some(mut transition) = RunTransition::of(&self.barn, run, work)? else {
+                continue;
+            };
+            let RunTransition {
+                run: told,
+                attempt,
+                end,
+                ..
+            } = &mut transition;
+            if let Some(attempt) = attempt {
+                let memory = reserved(run)
+                    .map(|(_, limits)| limits.memory)
+                    .fold(0, u64::saturating_add);
+                transaction = cost::charge(&self.barn, transaction, told, attempt, memory)?;
+            }
+            // Jobs are billed, but must neither raise nor clear alerts for their scenario.
+            if run.job().is_some() {
+                continue;
+            }
+            let ((totals, _), has_changed) = match sums.entry(scenario_key(&told.scenario)) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(place) => {
+                    let stored = TOTALS.get(&self.barn, place.key())?.unwrap_or_default();
+                    place.insert((stored, false))
+                }
+            };
+            if let Some(attempt) = attempt {
+                totals.add_attempt(attempt, &told.work);
+            }
+            if let Some((cause, time)) = *end {
+                totals.add_run(cause, time);
+            }
+            *has_changed |= attempt.is_some() || end.is_some();
+            // Only agents know the domain.
+            totals.domain().clone_into(&mut told.work.domain);
+            transitions.push((run, transition));
+        }
+        for (id, ((totals, revision), _)) in sums
+            .into_iter()
+            .filter(|(_, (_, has_changed))| *has_changed)
+        {
+            let key = TOTALS.key(&id);
+            transaction = transaction.require(&key, revision).try_put(&key, &totals)?;
+        }
+        if !self.barn.commit(transaction).await?.committed {
+            return Ok(false);
+        }
+        for (run, transition) in transitions {
+            transition.tell(&self.telemetry);
+            if let Err(error) = self.alert(run, transition.attempt.map(|attempt| attempt.cause)) {
+                tracing::warn!(run = run.id, %error, "cannot send an alert");
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// All deployed scenarios. Only these have metrics.
+pub(crate) fn deployed_scenarios(barn: &Barn) -> Result<Vec<Scenario>, BarnError> {
+    let mut all = Vec::new();
+    for Deployment {
+        workspace,
+        environment,
+        scenarios,
+        ..
+    } in DEPLOYMENTS.values(barn)?
+    {
+        for (name, deployed) in scenarios {
+            all.push(Scenario {
+                herd: deployed.herd,
+                workspace: workspace.clone(),
+                environment: environment.clone(),
+                name,
+            });
+        }
+    }
+    Ok(all)
+}
+
+/// The keys with the totals of scenarios that are gone.
+pub(crate) fn unused_totals(barn: &Barn) -> Result<Vec<String>, BarnError> {
+    // A scenario that is applied in the meantime must not lose its totals, so these come first.
+    let keys = TOTALS.rows(barn)?.into_iter().map(|entry| entry.key);
+    let used: BTreeSet<String> = deployed_scenarios(barn)?
+        .iter()
+        .map(|scenario| TOTALS.key(&scenario_key(scenario)).into())
+        .collect();
+    Ok(keys.filter(|key| !used.contains(key)).collect())
+}

@@ -1,0 +1,134 @@
+//! Authenticates every request, by mTLS for nodes and by bearer token for users. The default is to
+//! deny.
+//!
+//! | Calls | Who |
+//! |---|---|
+//! | between servers | nodes whose certificate says that they are servers |
+//! | of `Agents` | nodes whose certificate says that they have an agent, unless they were removed |
+//! | of `Nodes` | owners of a join token, which the service itself checks |
+//! | of `Logins`, `/health`, `/openapi.json`, `/.well-known` | everybody |
+//! | of `/dashboard` | everybody; each page is a call with the token of the browser |
+//! | all others | owners of a token |
+
+use super::cluster::Cluster;
+use super::metrics;
+use crate::auth::caller::Caller;
+use crate::auth::run_tokens;
+use crate::auth::tokens::token_hash;
+use crate::store::tls::PeerIdentity;
+use crate::store::{ADMIT, RAFT_PATH_PREFIX};
+use base64::Engine as _;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use tonic::{Code, Status};
+
+/// The header that carries the original caller of a forwarded request. Only servers may set it.
+pub(crate) const FORWARDED: &str = "runi-forwarded-for";
+
+const AGENTS: &str = "/runi.v1.Agents/";
+const NODES_SERVICE: &str = "/runi.v1.Nodes/";
+const LOGINS: &str = "/runi.v1.Logins/";
+/// The path prefixes that only the leader serves.
+pub(crate) const FOR_LEADER: [&str; 2] = ["/runi.v1.Cluster/", "/v1/"];
+/// The paths of uploads.
+pub(crate) const UPLOAD: [&str; 2] = ["/runi.v1.Cluster/UploadArtifact", "/v1/artifacts"];
+const FOR_ALL: &[&str] = &[
+    "/health",
+    "/openapi.json",
+    "/v1/login",
+    run_tokens::DISCOVERY,
+    run_tokens::KEYS,
+];
+
+/// The error for an unknown node. Only the leader can be sure that it was removed.
+fn removed(cluster: &Cluster) -> Status {
+    match cluster.barn.is_leader() {
+        true => Status::permission_denied(
+            "this node was removed from the cluster; to join again, it needs a token and an empty directory",
+        ),
+        false => Status::unavailable("another server leads"),
+    }
+}
+
+/// Returns the caller if the call is allowed.
+pub(crate) fn check(
+    cluster: &Cluster,
+    path: &str,
+    headers: &HeaderMap,
+    owner: &PeerIdentity,
+) -> Result<Caller, Status> {
+    if path.starts_with(RAFT_PATH_PREFIX) {
+        // A server that was away does not know the others, so their certificates have to be enough.
+        // It knows enough to admit someone.
+        return match owner.is_server {
+            true if path != ADMIT || cluster.membership.is_known(owner) => Ok(Caller::default()),
+            true => Err(removed(cluster)),
+            false => Err(Status::permission_denied(
+                "only servers of the cluster can do this",
+            )),
+        };
+    }
+    // A stale replica would accept revoked tokens and removed nodes. Its metrics describe only
+    // itself.
+    if cluster.barn.is_stale_replica() && path != metrics::PATH {
+        return Err(Status::unavailable(
+            "the disk of this server is full, and it is not the leader; free some space, or call another one",
+        ));
+    }
+    if let Some(forwarded) = headers.get(FORWARDED).filter(|_| owner.is_server) {
+        // The caller must not take this for its own removal.
+        if !cluster.membership.is_known(owner) {
+            return Err(Status::unavailable(
+                "the leader does not know the server that has passed the call on; call another one",
+            ));
+        }
+        let caller = Caller::from_header(forwarded)
+            .ok_or_else(|| Status::invalid_argument("a server has passed on a damaged call"))?;
+        // The other server may not know yet that the token was revoked.
+        return if caller.token.is_empty() {
+            Ok(caller)
+        } else {
+            cluster.auth.authenticate(&caller.token)
+        };
+    }
+    if path.starts_with(NODES_SERVICE) || path.starts_with(LOGINS) || FOR_ALL.contains(&path) {
+        return Ok(Caller::default());
+    }
+    if path.starts_with(AGENTS) {
+        return match owner
+            .node
+            .as_ref()
+            .filter(|_| cluster.membership.is_known(owner))
+        {
+            Some(name) => Ok(Caller {
+                name: name.clone(),
+                agent: Some(name.clone()),
+                ..Caller::default()
+            }),
+            None => Err(removed(cluster)),
+        };
+    }
+    let token = headers
+        .get(AUTHORIZATION)
+        .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+    let token = token.ok_or_else(|| {
+        Status::unauthenticated("a token is missing: send the header `Authorization: Bearer TOKEN`")
+    })?;
+    let token = token_hash(token);
+    let is_passed_on =
+        FOR_LEADER.iter().any(|start| path.starts_with(start)) && !UPLOAD.contains(&path);
+    match cluster.auth.authenticate(&token) {
+        // The token may not have replicated yet. The leader checks it after forwarding.
+        Err(refused)
+            if refused.code() == Code::Unauthenticated
+                && is_passed_on
+                && !cluster.barn.is_leader() =>
+        {
+            Ok(Caller {
+                token,
+                ..Caller::default()
+            })
+        }
+        decided => decided,
+    }
+}

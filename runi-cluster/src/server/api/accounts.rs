@@ -1,0 +1,223 @@
+//! Accounts, identity providers, access checks and the audit log.
+
+use super::{RpcResult, caller};
+use crate::auth::accounts::{AccountRecord, is_name};
+use crate::auth::audit::only;
+use crate::auth::caller::Caller;
+use crate::auth::oidc::is_secure;
+use crate::auth::rbac::AccessDenied;
+use crate::server::cluster::Cluster;
+use futures::StreamExt;
+use runi_api::{audience, v1 as api};
+use runi_lang::workspace::Permission;
+use runi_lang::workspace::manifest::Identity;
+use runi_sbom::PublicKey;
+use tonic::{Request, Response, Status};
+
+/// Issuers from which anyone can obtain a token for any audience.
+const PUBLIC_ISSUERS: [&str; 3] = [
+    Identity::GITHUB,
+    "https://gitlab.com",
+    "https://accounts.google.com",
+];
+/// The default token lifetime.
+const VALID_DAYS: u32 = 90;
+/// The default number of audit records to return.
+const RECORDS: u32 = 100;
+
+pub(super) fn check_signing_key(key: &str) -> Result<(), Status> {
+    match key.is_empty() || PublicKey::from_base64(key).is_ok() {
+        true => Ok(()),
+        false => Err(Status::invalid_argument(
+            "`signing_key` is not a public key for ECDSA P-256 in Base64",
+        )),
+    }
+}
+
+pub(super) fn permissions(word: &str) -> Result<&'static [Permission], Status> {
+    Permission::named(word).map_err(|wanted| {
+        Status::invalid_argument(format!("this permission is unknown; write {wanted}"))
+    })
+}
+
+fn check_provider(provider: &api::Provider) -> Result<(), Status> {
+    let issuer = &provider.issuer;
+    if !is_secure(issuer) {
+        return Err(Status::invalid_argument(format!(
+            "`{issuer}` must be an address that begins with `https://`"
+        )));
+    }
+    if PUBLIC_ISSUERS.contains(&issuer.as_str()) && provider.require.is_empty() {
+        return Err(Status::invalid_argument(format!(
+            "everybody can get a token from `{issuer}`, so `require` must say who may log in"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the caller if it is an administrator. `action` is what it wants to do.
+pub(super) async fn require_admin<T>(
+    cluster: &Cluster,
+    request: &Request<T>,
+    action: &str,
+) -> Result<Caller, Status> {
+    let caller = caller(request)?;
+    if caller.is_admin {
+        return Ok(caller);
+    }
+    Err(cluster
+        .auth
+        .deny(
+            &caller.name,
+            action,
+            format!("only administrators can {action}"),
+        )
+        .await)
+}
+
+pub(super) async fn check_access(
+    cluster: &Cluster,
+    request: Request<api::CheckAccessRequest>,
+) -> RpcResult<api::AccessDecision> {
+    let caller = caller(&request)?;
+    let api::CheckAccessRequest { action, herd } = request.into_inner();
+    let known = permissions(&action)?;
+    cluster.barn.catch_up().await?;
+    let decisions = known
+        .iter()
+        .map(|permission| cluster.auth.decide(&caller, *permission, &herd));
+    let decision: Result<Vec<String>, AccessDenied> = decisions.collect::<Result<_, _>>()?;
+    let decision = decision.map(|mut reasons| {
+        reasons.dedup();
+        reasons.join("\n")
+    });
+    Ok(Response::new(api::AccessDecision {
+        allowed: decision.is_ok(),
+        reason: decision.unwrap_or_else(String::from),
+    }))
+}
+
+pub(super) async fn create_account(
+    cluster: &Cluster,
+    request: Request<api::CreateAccountRequest>,
+) -> RpcResult<api::NewAccount> {
+    let by = require_admin(cluster, &request, "create accounts").await?;
+    let api::CreateAccountRequest {
+        name,
+        groups,
+        admin,
+        days,
+        signing_key,
+    } = request.into_inner();
+    if !is_name(&name) || !groups.iter().all(|group| is_name(group)) {
+        return Err(Status::invalid_argument(
+            "names of accounts and groups have up to 200 letters, digits, `-`, `_`, `.`, `@`, `/`, `:` and `+`",
+        ));
+    }
+    check_signing_key(&signing_key)?;
+    let days = if days == 0 { VALID_DAYS } else { days };
+    let wanted = AccountRecord {
+        groups,
+        is_admin: admin,
+        provider: String::new(),
+        is_blocked: false,
+    };
+    let (account, token) = cluster
+        .auth
+        .create_account(&name, wanted, days, signing_key, &by.name)
+        .await?;
+    Ok(Response::new(api::NewAccount {
+        account: Some(account.described(&name)),
+        token,
+    }))
+}
+
+pub(super) async fn list_accounts(
+    cluster: &Cluster,
+    request: Request<api::ListAccountsRequest>,
+) -> RpcResult<api::ListAccountsResponse> {
+    require_admin(cluster, &request, "list accounts").await?;
+    cluster.barn.catch_up().await?;
+    Ok(Response::new(api::ListAccountsResponse {
+        accounts: cluster.auth.accounts()?,
+    }))
+}
+
+pub(super) async fn remove_account(
+    cluster: &Cluster,
+    request: Request<api::RemoveAccountRequest>,
+) -> RpcResult<api::Account> {
+    let by = require_admin(cluster, &request, "remove accounts").await?;
+    let api::RemoveAccountRequest { name, forget } = request.into_inner();
+    if name == by.name {
+        return Err(Status::failed_precondition(
+            "you cannot remove your own account",
+        ));
+    }
+    let removed = cluster.auth.remove_account(&name, forget, &by.name).await?;
+    removed
+        .map(Response::new)
+        .ok_or_else(|| Status::not_found(format!("there is no account `{name}`")))
+}
+
+pub(super) async fn trust_provider(
+    cluster: &Cluster,
+    request: Request<api::TrustProviderRequest>,
+) -> RpcResult<api::Provider> {
+    let by = require_admin(cluster, &request, "trust identity providers").await?;
+    let mut provider = request.into_inner().provider.unwrap_or_default();
+    if provider.audience.is_empty() {
+        provider.audience = audience(cluster.identity.authority());
+    }
+    check_provider(&provider)?;
+    cluster.auth.trust_provider(&provider, &by.name).await?;
+    Ok(Response::new(provider))
+}
+
+pub(super) async fn remove_provider(
+    cluster: &Cluster,
+    request: Request<api::RemoveProviderRequest>,
+) -> RpcResult<api::Provider> {
+    let by = require_admin(cluster, &request, "remove identity providers").await?;
+    let issuer = request.into_inner().issuer;
+    let removed = cluster.auth.remove_provider(&issuer, &by.name).await?;
+    removed
+        .map(Response::new)
+        .ok_or_else(|| Status::not_found(format!("the cluster does not trust `{issuer}`")))
+}
+
+pub(super) async fn read_audit(
+    cluster: &Cluster,
+    request: Request<api::ReadAuditRequest>,
+) -> RpcResult<api::AuditReport> {
+    let api::ReadAuditRequest { last, herd } = request.get_ref().clone();
+    let herd = Some(herd.as_str()).filter(|herd| !herd.is_empty());
+    cluster.barn.catch_up().await?;
+    let caller = caller(&request)?;
+    match herd {
+        Some(herd) => {
+            if let Err(reason) = cluster.auth.decide(&caller, Permission::ReadAudit, herd)? {
+                let action = format!("read the audit log of the herd `{herd}`");
+                return Err(cluster
+                    .auth
+                    .deny_for(only(herd), &caller.name, &action, reason)
+                    .await);
+            }
+        }
+        None if caller.is_admin => {}
+        None => {
+            let reason =
+                "only administrators can read the whole audit log; `--herd` names your herd"
+                    .to_owned();
+            return Err(cluster
+                .auth
+                .deny(&caller.name, "read the audit log", reason)
+                .await);
+        }
+    }
+    Ok(Response::new(cluster.auth.audit_report(
+        herd,
+        if last == 0 { RECORDS } else { last } as usize,
+        None,
+    )?))
+}

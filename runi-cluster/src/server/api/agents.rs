@@ -1,0 +1,296 @@
+//! The `Agents` service. Agents are identified by their mTLS certificates.
+
+use super::caller;
+use crate::catalog::metadata;
+use crate::scheduling::runs::{change, mark_lost};
+use crate::scheduling::usage::end_attempt;
+use crate::server::cluster::Cluster;
+use crate::store::Transaction;
+use crate::store::runs::{RUNS, active_runs, log_table};
+use crate::store::table::{Plain, TableRow};
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use prost::Message;
+use runi_api::MAX_JOB;
+use runi_api::v1::run::State;
+use runi_api::v1::{self as api, Attempt, Order, Run, order};
+use runi_telemetry::{Cause, Work};
+use std::collections::BTreeSet;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+/// The maximum length of the log of an attempt, in bytes. The rest is omitted.
+const MAX_LOG: u64 = 4 << 20;
+/// The maximum length of a part.
+const MAX_PART: usize = 256 << 10;
+/// The maximum length of a record.
+const MAX_RECORD: usize = 1 << 20;
+/// The maximum length of what an agent says about itself.
+const MAX_OFFER: usize = 64 << 10;
+/// The maximum length of the reason why a run has ended, in characters.
+const MAX_REASON: usize = 4096;
+
+pub(crate) struct AgentsService(pub(crate) Cluster);
+
+/// The name of the agent that makes a call.
+fn agent<T>(request: &Request<T>) -> Result<String, Status> {
+    caller(request)?
+        .agent
+        .ok_or_else(|| Status::permission_denied("only agents can do this"))
+}
+
+impl AgentsService {
+    /// The run of an attempt, if this agent runs it.
+    async fn own_run(&self, attempt: Option<&Attempt>, agent: &str) -> Result<(Run, u64), Status> {
+        // A new leader may not have the last changes yet.
+        self.0.barn.catch_up().await?;
+        let attempt = attempt.ok_or_else(|| Status::invalid_argument("`attempt` is missing"))?;
+        let run = RUNS.get(&self.0.barn, &attempt.run)?;
+        run.filter(|(run, _)| {
+            run.state() == State::Running && run.agent == agent && run.attempt == attempt.number
+        })
+        .ok_or_else(|| Status::failed_precondition("another agent runs it now, or it has ended"))
+    }
+}
+
+#[tonic::async_trait]
+impl api::agents_server::Agents for AgentsService {
+    type RegisterStream = BoxStream<'static, Result<Order, Status>>;
+
+    async fn register(
+        &self,
+        request: Request<api::RegisterRequest>,
+    ) -> Result<Response<Self::RegisterStream>, Status> {
+        let name = agent(&request)?;
+        let cluster = &self.0;
+        cluster.barn.catch_up().await?;
+        let offer = request.into_inner();
+        if offer.encoded_len() > MAX_OFFER {
+            return Err(Status::invalid_argument(
+                "the agent has too many labels, taints or herds",
+            ));
+        }
+        let herds = cluster.membership.herds_of(&name, offer.herds)?;
+        let offer = api::RegisterRequest {
+            name: name.clone(),
+            herds,
+            ..offer
+        };
+        cluster.agents.disconnect(&name);
+        let mut active: BTreeSet<(String, u32)> = offer
+            .active
+            .iter()
+            .map(|attempt| (attempt.run.clone(), attempt.number))
+            .collect();
+        for (mut run, revision) in active_runs(&cluster.barn)? {
+            if run.state() != State::Running || run.agent != name {
+                continue;
+            }
+            let attempt = (run.id.clone(), run.attempt);
+            if !active.contains(&attempt) {
+                mark_lost(&mut run, &format!("the agent `{name}` has restarted"));
+                cluster.runs.save(&run, revision).await?;
+            } else if run.cancelled_by.is_empty() {
+                // What remains has to stop.
+                active.remove(&attempt);
+            }
+        }
+        let cancel = |(run, number): (String, u32)| {
+            let attempt = Attempt { run, number };
+            Ok(Order {
+                order: Some(order::Order::Cancel(attempt)),
+            })
+        };
+        let cancelled: Vec<Result<Order, Status>> = active.into_iter().map(cancel).collect();
+        let servers = order::Order::Servers(api::Servers {
+            addresses: cluster.barn.servers().addresses.into_values().collect(),
+        });
+        let first = futures::stream::iter(
+            [Ok(Order {
+                order: Some(servers),
+            })]
+            .into_iter()
+            .chain(cancelled),
+        );
+        let orders = first.chain(ReceiverStream::new(cluster.agents.connect(offer)));
+        cluster.telemetry.note(&name, "an agent has connected");
+        Ok(Response::new(orders.boxed()))
+    }
+
+    async fn get_artifact(
+        &self,
+        request: Request<api::GetArtifactRequest>,
+    ) -> Result<Response<api::UploadArtifactRequest>, Status> {
+        let name = agent(&request)?;
+        let digest = request.into_inner().digest;
+        // A new leader may not know the run yet, and a rejection lets it fail.
+        self.0.barn.catch_up().await?;
+        let queue = active_runs(&self.0.barn)?;
+        if !queue
+            .iter()
+            .any(|(run, _)| run.agent == name && run.artifact == digest)
+        {
+            return Err(Status::permission_denied(
+                "the agent has no run of this artifact",
+            ));
+        }
+        let archive = self.0.artifacts.archive(&digest)?;
+        let archive = archive
+            .ok_or_else(|| Status::not_found(format!("the cluster has no artifact `{digest}`")))?;
+        Ok(Response::new(api::UploadArtifactRequest { archive }))
+    }
+
+    async fn append_log(
+        &self,
+        request: Request<api::AppendLogRequest>,
+    ) -> Result<Response<api::Acknowledged>, Status> {
+        let name = agent(&request)?;
+        let api::AppendLogRequest {
+            attempt,
+            offset,
+            text,
+        } = request.into_inner();
+        let (run, _) = self.own_run(attempt.as_ref(), &name).await?;
+        if text.len() > MAX_PART {
+            return Err(Status::invalid_argument(format!(
+                "a part of a log has at most {MAX_PART} bytes"
+            )));
+        }
+        let table = log_table(&run.id).with_prefix(&format!("{:04}/", run.attempt));
+        let last = table.rows_before(&self.0.barn, "", 1)?;
+        let end = |last: &TableRow<String, Plain>| {
+            Some(last.id().parse::<u64>().ok()? + last.bytes.len() as u64)
+        };
+        // Appending is idempotent, because agents retry after a lost response.
+        let is_next = offset == last.first().and_then(end).unwrap_or_default();
+        if is_next && offset + text.len() as u64 <= MAX_LOG {
+            let key = table.key(&format!("{offset:012}"));
+            self.0
+                .barn
+                .commit(Transaction::default().require(&key, 0).put(&key, &text))
+                .await?;
+        }
+        Ok(Response::new(api::Acknowledged {}))
+    }
+
+    async fn report_progress(
+        &self,
+        request: Request<api::ReportProgressRequest>,
+    ) -> Result<Response<api::Acknowledged>, Status> {
+        let name = agent(&request)?;
+        let progress = request.into_inner();
+        if progress.record.len() > MAX_RECORD || progress.domain.len() > MAX_REASON {
+            return Err(Status::invalid_argument(format!(
+                "a record has at most {MAX_RECORD} bytes"
+            )));
+        }
+        loop {
+            let (run, revision) = self.own_run(progress.attempt.as_ref(), &name).await?;
+            if run.following.is_none() {
+                return Err(Status::invalid_argument("the run does not follow a stream"));
+            }
+            if self.0.runs.save_progress(run, revision, &progress).await? {
+                return Ok(Response::new(api::Acknowledged {}));
+            }
+        }
+    }
+
+    async fn renew(
+        &self,
+        request: Request<api::RenewRequest>,
+    ) -> Result<Response<api::Certificate>, Status> {
+        self.0
+            .membership
+            .renew(&agent(&request)?)
+            .map(Response::new)
+    }
+
+    async fn leave(
+        &self,
+        request: Request<api::LeaveRequest>,
+    ) -> Result<Response<api::LeaveResponse>, Status> {
+        let name = agent(&request)?;
+        let runs = self.0.membership.release(&name).await?;
+        if runs == 0 {
+            self.0.agents.disconnect(&name);
+        }
+        Ok(Response::new(api::LeaveResponse { runs: runs as u64 }))
+    }
+
+    async fn report_end(
+        &self,
+        request: Request<api::ReportEndRequest>,
+    ) -> Result<Response<api::Acknowledged>, Status> {
+        let name = agent(&request)?;
+        let api::ReportEndRequest {
+            attempt,
+            state,
+            reason,
+            record,
+            usage,
+            work,
+            examples,
+            output,
+        } = request.into_inner();
+        let usage = usage.unwrap_or_default();
+        if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
+            return Err(Status::invalid_argument(format!(
+                "a record has at most {MAX_RECORD} bytes"
+            )));
+        }
+        if output
+            .as_ref()
+            .is_some_and(|output| output.encoded_len() > MAX_JOB)
+        {
+            return Err(Status::invalid_argument(format!(
+                "the output of a job has at most {MAX_JOB} bytes"
+            )));
+        }
+        let reason: String = reason.chars().take(MAX_REASON).collect();
+        let state = State::try_from(state).unwrap_or_default();
+        if !matches!(state, State::Succeeded | State::Failed | State::Cancelled) {
+            return Err(Status::invalid_argument(
+                "a run ends as succeeded, failed or cancelled",
+            ));
+        }
+        // An agent of an earlier version reports neither of them.
+        let work: Work = serde_json::from_str(&work).unwrap_or_default();
+        loop {
+            let (mut run, revision) = self.own_run(attempt.as_ref(), &name).await?;
+            run.record.clone_from(&record);
+            let was_stopped = state == State::Cancelled && run.cancelled_by.is_empty();
+            let cause = match state {
+                State::Succeeded => Cause::Success,
+                State::Cancelled if was_stopped => Cause::Lost,
+                State::Cancelled => Cause::Cancelled,
+                _ => Cause::named(&usage.cause),
+            };
+            end_attempt(
+                &mut run,
+                api::Usage {
+                    cause: cause.as_str().to_owned(),
+                    ..usage.clone()
+                },
+            );
+            if was_stopped {
+                mark_lost(&mut run, &format!("the agent `{name}` was stopped"));
+            } else {
+                change(&mut run, state, reason.clone());
+            }
+            if self
+                .0
+                .runs
+                .save_work(&run, revision, work.clone(), output.as_ref())
+                .await?
+            {
+                attempt
+                    .iter()
+                    .for_each(|attempt| self.0.agents.forget(&name, attempt));
+                if let Err(error) = metadata::record_examples(&self.0.barn, &run, examples).await {
+                    tracing::debug!(%error, "the examples of quarantined rows are not stored");
+                }
+                return Ok(Response::new(api::Acknowledged {}));
+            }
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Changes that wait for approvals.
+
+use super::{RpcResult, caller};
+use crate::auth::rbac::find_herd;
+use crate::deploy::approvals::ChangeRequest;
+use crate::deploy::deployment::Deployment;
+use crate::server::cluster::Cluster;
+use runi_api::v1::action::Kind;
+use runi_api::v1::{self as api, Plan};
+use std::collections::BTreeSet;
+use tonic::{Request, Response, Status};
+
+/// What a plan changes in each herd. A scenario that only runs again is no change.
+fn effects(plan: &Plan, known: Option<&Deployment>) -> BTreeSet<(String, String)> {
+    let mut effects = BTreeSet::new();
+    for action in &plan.actions {
+        let verb = match action.kind() {
+            Kind::Add => "adds",
+            Kind::Change => "changes",
+            Kind::Reschedule => "changes the schedule of",
+            Kind::Remove => "removes",
+            Kind::Run | Kind::Heal | Kind::Unspecified => continue,
+        };
+        let what = if action.scenario.is_empty() {
+            "the herd itself".to_owned()
+        } else {
+            format!("`{}`", action.scenario)
+        };
+        if let Some(before) = known
+            .and_then(|known| known.scenarios.get(&action.scenario))
+            .filter(|before| before.herd != action.herd)
+        {
+            effects.insert((before.herd.clone(), format!("moves {what} to another herd")));
+        }
+        effects.insert((action.herd.clone(), format!("{verb} {what}")));
+    }
+    effects
+}
+
+/// A plan as something to approve. `commit` is that of its artifact, and may be empty.
+pub(super) fn change(
+    plan: &Plan,
+    known: Option<&Deployment>,
+    commit: &str,
+    is_branch: bool,
+) -> ChangeRequest {
+    let commit = if commit.is_empty() {
+        String::new()
+    } else {
+        format!(" of the commit {commit}")
+    };
+    ChangeRequest {
+        workspace: plan.workspace.clone(),
+        environment: plan.environment.clone(),
+        revision: plan.revision,
+        // A commit that waits and a rollback of the same account must not replace each other. No
+        // override has such a name.
+        subject: if is_branch {
+            "the branch".to_owned()
+        } else {
+            String::new()
+        },
+        title: format!("the artifact {}{commit}", plan.artifact),
+        effects: effects(plan, known),
+    }
+}
+
+/// How many approvals the herds require for a plan.
+pub(super) fn required_approvals(
+    cluster: &Cluster,
+    plan: &Plan,
+    known: Option<&Deployment>,
+) -> Result<Vec<api::Demand>, Status> {
+    let mut demands = Vec::new();
+    for herd in effects(plan, known)
+        .into_iter()
+        .map(|(herd, _)| herd)
+        .collect::<BTreeSet<_>>()
+    {
+        let required = find_herd(&cluster.barn, &herd)?.map_or(0, |stored| stored.herd.approvals);
+        demands.extend((required > 0).then(|| api::Demand {
+            herd,
+            required,
+            approved_by: Vec::new(),
+        }));
+    }
+    Ok(demands)
+}
+
+pub(super) async fn list_proposals(
+    cluster: &Cluster,
+    request: Request<api::ListProposalsRequest>,
+) -> RpcResult<api::ListProposalsResponse> {
+    let caller = caller(&request)?;
+    cluster.barn.catch_up().await?;
+    Ok(Response::new(api::ListProposalsResponse {
+        proposals: cluster.approvals.proposals(&caller)?,
+    }))
+}
+
+pub(super) async fn approve(
+    cluster: &Cluster,
+    request: Request<api::ApproveRequest>,
+) -> RpcResult<api::Proposal> {
+    let caller = caller(&request)?;
+    let api::ApproveRequest { id, undo } = request.into_inner();
+    cluster.barn.catch_up().await?;
+    Ok(Response::new(
+        cluster.approvals.approve(&id, undo, &caller).await?,
+    ))
+}

@@ -1,0 +1,304 @@
+//! Datasets, lineage, run history and annotations.
+
+use super::deployments::is_allowed;
+use super::runs::page_size;
+use super::{RpcResult, caller};
+use crate::auth::audit::{only, record_for};
+use crate::auth::caller::Caller;
+use crate::catalog::cache::CurrentCatalogs;
+use crate::catalog::{deliveries, metadata};
+use crate::deploy::deployment::Deployment;
+use crate::server::cluster::Cluster;
+use crate::store::keys::environment_id;
+use runi_api::v1 as api;
+use runi_catalog::{Catalog, Dataset};
+use runi_lang::workspace::Permission;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tonic::{Request, Response, Status};
+
+/// Parses a page token into a deployment id, a scenario and a sink index. It stays valid if the
+/// scenario is removed.
+fn position(token: &str) -> Option<(&str, &str, usize)> {
+    if token.is_empty() {
+        return Some(("", "", 0));
+    }
+    let (rest, sink) = token.rsplit_once('/')?;
+    let (deployment, scenario) = rest.rsplit_once('/')?;
+    Some((deployment, scenario, sink.parse().ok()?))
+}
+
+/// A catalog, the position of a dataset in it, and the dataset.
+type DatasetRef<'c> = (&'c Catalog, usize, &'c Dataset);
+
+pub(super) async fn list_datasets(
+    cluster: &Cluster,
+    request: Request<api::ListDatasetsRequest>,
+) -> RpcResult<api::ListDatasetsResponse> {
+    let caller = caller(&request)?;
+    let api::ListDatasetsRequest {
+        herd,
+        page_size: size,
+        page_token,
+    } = request.into_inner();
+    let after = position(&page_token)
+        .ok_or_else(|| Status::invalid_argument("`page_token` is not from an earlier answer"))?;
+    let CurrentCatalogs {
+        built: catalogs,
+        failed,
+    } = load_catalogs(cluster).await?;
+    if !herd.is_empty() {
+        cluster
+            .auth
+            .require(&caller, Permission::ReadCatalog, &herd)
+            .await?;
+    }
+    // A list that lacks a workspace must not look complete.
+    for (entry, error) in failed {
+        let Deployment {
+            workspace,
+            environment,
+            scenarios,
+            ..
+        } = entry.decode()?;
+        for own in scenarios
+            .values()
+            .map(|deployed| &deployed.herd)
+            .filter(|own| herd.is_empty() || **own == herd)
+        {
+            if is_allowed(cluster, &caller, Permission::ReadCatalog, own)? {
+                let (reason, next) = (
+                    error.message(),
+                    "`runi cluster catalog --herd HERD` lists a herd of another workspace",
+                );
+                return Err(Status::internal(format!(
+                    "the leader cannot build the catalog of `{workspace}` in `{environment}`: {reason}; {next}"
+                )));
+            }
+        }
+    }
+    let (mut datasets, mut last) = (Vec::new(), String::new());
+    let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
+    let is_wanted = |dataset: &&Dataset| {
+        readable.contains(&dataset.herd) && (herd.is_empty() || dataset.herd == herd)
+    };
+    for catalog in &catalogs {
+        let key = environment_id(&catalog.workspace, &catalog.environment);
+        let mut written: BTreeMap<&str, Vec<&Dataset>> = BTreeMap::new();
+        for dataset in catalog.datasets.iter().filter(is_wanted) {
+            dataset
+                .writer
+                .iter()
+                .for_each(|writer| written.entry(&writer.scenario).or_default().push(dataset));
+        }
+        for (name, own) in written {
+            for (sink, dataset) in own
+                .into_iter()
+                .enumerate()
+                .filter(|(sink, _)| (key.as_str(), name, *sink) > after)
+            {
+                if datasets.len() == page_size(size) {
+                    return Ok(Response::new(api::ListDatasetsResponse {
+                        datasets,
+                        next_page_token: last,
+                    }));
+                }
+                datasets.push(deliveries::described(&cluster.barn, catalog, dataset)?);
+                last = format!("{key}/{name}/{sink}");
+            }
+        }
+    }
+    Ok(Response::new(api::ListDatasetsResponse {
+        datasets,
+        next_page_token: String::new(),
+    }))
+}
+
+/// The catalogs as they are now, with the results of all runs that have ended.
+async fn load_catalogs(cluster: &Cluster) -> Result<CurrentCatalogs, Status> {
+    cluster.barn.catch_up().await?;
+    // A cluster that is full can still be read.
+    if let Err(error) = cluster.catalogs.credit_waiting().await {
+        tracing::debug!(%error, "some results are not stored yet");
+    }
+    cluster.catalogs.current().await
+}
+
+/// The current catalogs, without those that fail to build.
+pub(super) async fn current_catalogs(cluster: &Cluster) -> Result<Vec<Arc<Catalog>>, Status> {
+    Ok(load_catalogs(cluster).await?.built)
+}
+
+/// A dataset that the caller may see, with its position. To others, it looks like one that does not
+/// exist.
+pub(super) fn known_dataset<'c>(
+    cluster: &Cluster,
+    catalogs: &'c [Arc<Catalog>],
+    id: &str,
+    caller: &Caller,
+) -> Result<DatasetRef<'c>, Status> {
+    let missing =
+        || Status::not_found(format!("there is no dataset `{id}`, or you may not see it"));
+    let found = catalogs.iter().find_map(|catalog| {
+        catalog
+            .find(id)
+            .map(|(at, dataset)| (&**catalog, at, dataset))
+    });
+    let found = found.ok_or_else(missing)?;
+    if is_allowed(cluster, caller, Permission::ReadCatalog, &found.2.herd)? {
+        Ok(found)
+    } else {
+        Err(missing())
+    }
+}
+
+pub(super) async fn get_dataset(
+    cluster: &Cluster,
+    request: Request<api::GetDatasetRequest>,
+) -> RpcResult<api::DatasetDetails> {
+    let caller = caller(&request)?;
+    let catalogs = current_catalogs(cluster).await?;
+    let (catalog, _, dataset) = known_dataset(cluster, &catalogs, &request.get_ref().id, &caller)?;
+    let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
+    let is_shown = |other: &&Dataset| readable.contains(&other.herd);
+    let ids = |others: &BTreeSet<usize>| {
+        others
+            .iter()
+            .filter_map(|at| catalog.datasets.get(*at))
+            .filter(is_shown)
+            .map(|other| other.id.clone())
+            .collect()
+    };
+    let columns = dataset.columns.iter().map(|column| {
+        let origins = column
+            .upstream
+            .iter()
+            .filter_map(|at| catalog.column(*at))
+            .filter(|(other, _)| is_shown(other));
+        api::Column {
+            name: column.name.clone(),
+            r#type: column.ty.to_string(),
+            mask: column
+                .mask
+                .as_ref()
+                .map(|mask| mask.name().to_owned())
+                .unwrap_or_default(),
+            origins: origins
+                .map(|(other, column)| api::ColumnOrigin {
+                    dataset: other.id.clone(),
+                    column: column.name.clone(),
+                })
+                .collect(),
+        }
+    });
+    let barn = &cluster.barn;
+    Ok(Response::new(api::DatasetDetails {
+        dataset: Some(deliveries::described(barn, catalog, dataset)?),
+        owner: dataset.owner().to_owned(),
+        columns: columns.collect(),
+        upstream: ids(&dataset.upstream),
+        downstream: ids(&dataset.downstream),
+        versions: metadata::contracts(barn, &dataset.id)?,
+        annotations: metadata::annotations(barn, &dataset.id)?.0,
+    }))
+}
+
+/// The herds with datasets in which the caller may do something.
+pub(super) fn herds_with(
+    cluster: &Cluster,
+    caller: &Caller,
+    permission: Permission,
+    catalogs: &[Arc<Catalog>],
+) -> Result<BTreeSet<String>, Status> {
+    let herds: BTreeSet<&String> = catalogs
+        .iter()
+        .flat_map(|catalog| &catalog.datasets)
+        .map(|dataset| &dataset.herd)
+        .collect();
+    herds
+        .into_iter()
+        .filter_map(|herd| {
+            is_allowed(cluster, caller, permission, herd)
+                .map(|can| can.then(|| herd.clone()))
+                .transpose()
+        })
+        .collect()
+}
+
+pub(super) async fn list_dataset_runs(
+    cluster: &Cluster,
+    request: Request<api::ListDatasetRunsRequest>,
+) -> RpcResult<api::ListDatasetRunsResponse> {
+    let caller = caller(&request)?;
+    let api::ListDatasetRunsRequest {
+        id,
+        page_size: size,
+        page_token,
+    } = request.into_inner();
+    let catalogs = current_catalogs(cluster).await?;
+    let (catalog, _, dataset) = known_dataset(cluster, &catalogs, &id, &caller)?;
+    cluster
+        .auth
+        .require(&caller, Permission::ReadRuns, &dataset.herd)
+        .await?;
+    let size = page_size(size);
+    let mut runs = metadata::runs(&cluster.barn, catalog, dataset, &page_token, size + 1)?;
+    let has_more = runs.len() > size;
+    runs.truncate(size);
+    let next_page_token = runs
+        .last()
+        .filter(|_| has_more)
+        .map(|last| last.id.clone())
+        .unwrap_or_default();
+    Ok(Response::new(api::ListDatasetRunsResponse {
+        runs,
+        next_page_token,
+    }))
+}
+
+pub(super) async fn set_annotation(
+    cluster: &Cluster,
+    request: Request<api::SetAnnotationRequest>,
+) -> RpcResult<api::Annotation> {
+    let caller = caller(&request)?;
+    let api::SetAnnotationRequest { id, name, text } = request.into_inner();
+    metadata::check_annotation(&name, &text)?;
+    change_annotation(cluster, &caller, &id, &name, Some(text)).await
+}
+
+pub(super) async fn remove_annotation(
+    cluster: &Cluster,
+    request: Request<api::RemoveAnnotationRequest>,
+) -> RpcResult<api::Annotation> {
+    let api::RemoveAnnotationRequest { id, name } = request.get_ref();
+    change_annotation(cluster, &caller(&request)?, id, name, None).await
+}
+
+/// Without a text, the annotation is removed.
+async fn change_annotation(
+    cluster: &Cluster,
+    caller: &Caller,
+    id: &str,
+    name: &str,
+    text: Option<String>,
+) -> RpcResult<api::Annotation> {
+    let catalogs = current_catalogs(cluster).await?;
+    let (_, _, dataset) = known_dataset(cluster, &catalogs, id, caller)?;
+    cluster
+        .auth
+        .require(caller, Permission::WriteAnnotations, &dataset.herd)
+        .await?;
+    let action = format!(
+        "{} the annotation `{name}` of `{}`",
+        if text.is_some() { "set" } else { "removed" },
+        dataset.place
+    );
+    loop {
+        let (transaction, annotation) =
+            metadata::annotate(&cluster.barn, id, name, text.clone(), &caller.name)?;
+        let transaction = record_for(only(&dataset.herd), transaction, &caller.name, &action)?;
+        if cluster.barn.commit(transaction).await?.committed {
+            return Ok(Response::new(annotation));
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Artifact uploads, releases and deployed scenarios.
+
+use super::{RpcResult, caller};
+use crate::auth::caller::Caller;
+use crate::deploy::deployment::{
+    DEPLOYMENTS, Deployment, ReleaseRecord, deployment_key, release_table,
+};
+use crate::scheduling::streams::StreamService;
+use crate::server::cluster::Cluster;
+use crate::store::BarnError;
+use crate::store::runs::latest_run;
+use runi_api::v1 as api;
+use runi_lang::workspace::Permission;
+use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
+use std::collections::BTreeSet;
+use tonic::{Request, Response, Status};
+
+/// How many releases are listed.
+const MAX_RELEASES: usize = 100;
+
+/// Substitutes the default environment for an empty name.
+pub(super) fn or_default(environment: String) -> String {
+    if environment.is_empty() {
+        DEFAULT_ENVIRONMENT.to_owned()
+    } else {
+        environment
+    }
+}
+
+pub(super) fn not_deployed(workspace: &str, environment: &str) -> Status {
+    Status::not_found(format!(
+        "the cluster does not run `{workspace}` in the environment `{environment}`; `--env` names another one"
+    ))
+}
+
+pub(super) async fn upload_artifact(
+    cluster: &Cluster,
+    request: Request<api::UploadArtifactRequest>,
+) -> RpcResult<api::Artifact> {
+    let caller = caller(&request)?;
+    require_any_role(cluster, &caller, "upload artifacts").await?;
+    let artifact = cluster
+        .artifacts
+        .store(request.into_inner().archive, &caller.name, None)
+        .await?;
+    Ok(Response::new(artifact))
+}
+
+/// Rejects callers without any role.
+pub(super) async fn require_any_role(
+    cluster: &Cluster,
+    caller: &Caller,
+    action: &str,
+) -> Result<(), Status> {
+    if cluster.auth.has_any_role(caller)? {
+        return Ok(());
+    }
+    Err(cluster
+        .auth
+        .deny(
+            &caller.name,
+            action,
+            format!(
+                "`{}` has no role in any herd that can `read:runs`",
+                caller.name
+            ),
+        )
+        .await)
+}
+
+/// Rejects callers that cannot read any scenario of a deployment.
+pub(super) async fn require_reader(
+    cluster: &Cluster,
+    caller: &Caller,
+    deployment: &Deployment,
+) -> Result<(), Status> {
+    let mut denial = None;
+    for herd in deployment
+        .scenarios
+        .values()
+        .map(|deployed| &deployed.herd)
+        .collect::<BTreeSet<_>>()
+    {
+        match cluster.auth.decide(caller, Permission::ReadRuns, herd)? {
+            Ok(_) => return Ok(()),
+            Err(reason) => denial = Some(reason),
+        }
+    }
+    match denial {
+        Some(reason) => Err(cluster
+            .auth
+            .deny(
+                &caller.name,
+                &format!("read the workspace `{}`", deployment.workspace),
+                reason,
+            )
+            .await),
+        None => Ok(()),
+    }
+}
+
+pub(super) async fn list_releases(
+    cluster: &Cluster,
+    request: Request<api::ListReleasesRequest>,
+) -> RpcResult<api::ListReleasesResponse> {
+    let caller = caller(&request)?;
+    let api::ListReleasesRequest {
+        workspace,
+        environment,
+    } = request.into_inner();
+    let environment = or_default(environment);
+    cluster.barn.catch_up().await?;
+    let known = deployment_key(&workspace, &environment).get(&cluster.barn)?;
+    let Some((deployment, _)) = known else {
+        return Ok(Response::new(api::ListReleasesResponse::default()));
+    };
+    require_reader(cluster, &caller, &deployment).await?;
+    let entries =
+        release_table(&workspace, &environment).rows_before(&cluster.barn, "", MAX_RELEASES)?;
+    let releases = entries.iter().map(|entry| {
+        let ReleaseRecord {
+            artifact, time, by, ..
+        } = entry.decode()?;
+        Ok(api::Release {
+            artifact,
+            time: Some(time.into()),
+            by,
+        })
+    });
+    Ok(Response::new(api::ListReleasesResponse {
+        releases: releases.collect::<Result<_, BarnError>>()?,
+    }))
+}
+
+pub(super) async fn list_scenarios(
+    cluster: &Cluster,
+    request: Request<api::ListScenariosRequest>,
+) -> RpcResult<api::ListScenariosResponse> {
+    let caller = caller(&request)?;
+    let workspace = request.into_inner().workspace;
+    let barn = &cluster.barn;
+    barn.catch_up().await?;
+    let mut scenarios = Vec::new();
+    for deployment in DEPLOYMENTS.values(barn)? {
+        if !workspace.is_empty() && deployment.workspace != workspace {
+            continue;
+        }
+        for (name, deployed) in &deployment.scenarios {
+            if !is_allowed(cluster, &caller, Permission::ReadRuns, &deployed.herd)? {
+                continue;
+            }
+            let (last_run, _) =
+                latest_run(barn, &deployment.workspace, &deployment.environment, name)?;
+            let service = deployed
+                .is_service()
+                .then(|| StreamService::of(barn, &deployment, name))
+                .transpose()?;
+            scenarios.push(api::Scenario {
+                restart: service.as_ref().and_then(StreamService::restart),
+                paused_by: service
+                    .and_then(|service| service.paused_by)
+                    .unwrap_or_default(),
+                workspace: deployment.workspace.clone(),
+                environment: deployment.environment.clone(),
+                name: name.clone(),
+                herd: deployed.herd.clone(),
+                artifact: deployment.artifact.clone(),
+                last_run,
+            });
+        }
+    }
+    Ok(Response::new(api::ListScenariosResponse { scenarios }))
+}
+
+pub(super) fn is_allowed(
+    cluster: &Cluster,
+    caller: &Caller,
+    permission: Permission,
+    herd: &str,
+) -> Result<bool, Status> {
+    Ok(cluster.auth.decide(caller, permission, herd)?.is_ok())
+}

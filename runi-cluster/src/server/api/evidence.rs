@@ -1,0 +1,59 @@
+//! Evidence for auditors. It is for those who can read the audit log.
+
+use super::{RpcResult, caller};
+use crate::server::cluster::Cluster;
+use crate::server::evidence::{EvidenceQuery, gather_evidence};
+use runi_api::v1 as api;
+use runi_lang::workspace::Permission;
+use std::time::SystemTime;
+use tonic::{Request, Response, Status};
+
+pub(super) async fn collect_evidence(
+    cluster: &Cluster,
+    request: Request<api::CollectEvidenceRequest>,
+) -> RpcResult<api::Evidence> {
+    let caller = caller(&request)?;
+    let api::CollectEvidenceRequest {
+        start,
+        end,
+        herd,
+        personal_data,
+    } = request.into_inner();
+    let [start, end] = [start, end].map(|time| SystemTime::try_from(time?).ok());
+    let period = start
+        .zip(end)
+        .map(|(start, end)| start..end)
+        .filter(|period| !period.is_empty());
+    let period = period
+        .ok_or_else(|| Status::invalid_argument("the period needs a start, and an end after it"))?;
+    cluster.barn.catch_up().await?;
+    let herd = Some(herd).filter(|herd| !herd.is_empty());
+    match &herd {
+        Some(herd) => {
+            cluster
+                .auth
+                .require(&caller, Permission::ReadAudit, herd)
+                .await?
+        }
+        None if caller.is_admin => {}
+        None => {
+            let reason = "only administrators can export the evidence of the whole cluster; `--herd` names your herd".to_owned();
+            return Err(cluster
+                .auth
+                .deny(&caller.name, "export evidence", reason)
+                .await);
+        }
+    }
+    Ok(Response::new(
+        gather_evidence(
+            cluster,
+            EvidenceQuery {
+                period,
+                herd,
+                personal_data,
+            },
+            &caller.name,
+        )
+        .await?,
+    ))
+}

@@ -1,0 +1,180 @@
+//! Starts erasures and replays, and tells how they have ended.
+
+use super::deployments::{not_deployed, or_default, require_reader};
+use super::runs::{IdempotencyKey, commit_new_runs, earlier_runs};
+use super::{RpcResult, caller, traceparent};
+use crate::auth::caller::Caller;
+use crate::deploy::deployment::{Deployment, deployment_key};
+use crate::scheduling::jobs::{ERASURE, needs};
+use crate::scheduling::runs::new_run;
+use crate::server::cluster::Cluster;
+use crate::store::Transaction;
+use crate::store::runs::RUNS;
+use prost::Message;
+use runi_api::MAX_JOB;
+use runi_api::v1::{self as api, Job, Run};
+use runi_lang::workspace::Permission;
+use runi_model::diagnostics::quoted_list;
+use std::collections::BTreeSet;
+use tonic::{Request, Response, Status};
+
+/// The preview of an erasure tells whether a herd knows a person, so it needs as much as the
+/// erasure.
+pub(super) fn permission(job: Job) -> Option<Permission> {
+    match job {
+        Job::NoJob => None,
+        Job::Erasure | Job::ErasurePreview => Some(Permission::EraseRows),
+        Job::Replay => Some(Permission::ReplayRows),
+        Job::ReplayPreview => Some(Permission::ReadRows),
+    }
+}
+
+pub(super) async fn start_job(
+    cluster: &Cluster,
+    mut request: Request<api::StartJobRequest>,
+) -> RpcResult<Run> {
+    let (caller, traceparent) = (caller(&request)?, traceparent(&request));
+    let asked = std::mem::take(request.get_mut());
+    // The request hash is stored, and an unkeyed one would reveal the data subject to brute force.
+    let key = IdempotencyKey::of(&request, &caller)
+        .map(|key| key.with_content(cluster.vault.request_hash(&asked.encode_to_vec())));
+    let job = asked.job();
+    let permission = permission(job)
+        .ok_or_else(|| Status::invalid_argument("a job needs either `erasure` or `replay`"))?;
+    if asked.encoded_len() > MAX_JOB {
+        return Err(Status::invalid_argument(format!(
+            "a job has at most {} MiB; divide the records among several files",
+            MAX_JOB >> 20
+        )));
+    }
+    cluster.barn.catch_up().await?;
+    let earlier = async || {
+        Ok::<_, Status>(
+            earlier_runs(cluster, key.as_ref(), &caller)
+                .await?
+                .and_then(|mut runs| runs.pop()),
+        )
+    };
+    if let Some(run) = earlier().await? {
+        return Ok(Response::new(run));
+    }
+    let (workspace, environment) = (&asked.workspace, or_default(asked.environment.clone()));
+    let deployed = deployment_key(workspace, &environment);
+    let unknown = || not_deployed(workspace, &environment);
+    let (deployment, revision) = deployed.get(&cluster.barn)?.ok_or_else(unknown)?;
+    let (herd, scenario) = match &asked.replay {
+        Some(api::Replay { scenario, .. }) => {
+            let missing = || {
+                Status::not_found(format!(
+                    "`{workspace}` has no scenario `{scenario}`; `runi runs ps` lists your scenarios"
+                ))
+            };
+            (
+                deployment
+                    .scenarios
+                    .get(scenario)
+                    .ok_or_else(missing)?
+                    .herd
+                    .clone(),
+                scenario.as_str(),
+            )
+        }
+        None => (
+            herd_to_erase(
+                cluster,
+                &deployment,
+                asked.erasure.as_ref().map_or("", |erasure| &erasure.herd),
+                &caller,
+            )
+            .await?,
+            ERASURE,
+        ),
+    };
+    cluster.auth.require(&caller, permission, &herd).await?;
+    let wanted = Run {
+        herd,
+        scenario: scenario.to_owned(),
+        job: job.into(),
+        ..Run::default()
+    };
+    let needed = needs(&deployment, &wanted).ok_or_else(unknown)?;
+    let id = RUNS.new_ids(&cluster.barn)?.next().unwrap_or_default();
+    let run = Run {
+        job: job.into(),
+        traceparent,
+        ..new_run(id, &deployment, scenario, &needed, &caller.name, None)
+    };
+    let transaction = cluster.runs.with_job(
+        Transaction::default().require(&deployed, revision),
+        &run,
+        &asked,
+    )?;
+    if commit_new_runs(
+        cluster,
+        transaction,
+        std::slice::from_ref(&run),
+        key.as_ref(),
+    )
+    .await?
+    {
+        return Ok(Response::new(run));
+    }
+    // A concurrent retry of the same request may have won.
+    earlier()
+        .await?
+        .map(Response::new)
+        .ok_or_else(|| Status::aborted("the deployment has changed at the same time; try again"))
+}
+
+/// A slice has the secrets and the files of one herd. `named` is empty if the caller has named
+/// none.
+async fn herd_to_erase(
+    cluster: &Cluster,
+    deployment: &Deployment,
+    named: &str,
+    caller: &Caller,
+) -> Result<String, Status> {
+    let herds: BTreeSet<&String> = deployment
+        .scenarios
+        .values()
+        .map(|deployed| &deployed.herd)
+        .collect();
+    if let Some(herd) = herds
+        .iter()
+        .find(|herd| **herd == named || named.is_empty() && herds.len() == 1)
+    {
+        return Ok((*herd).clone());
+    }
+    require_reader(cluster, caller, deployment).await?;
+    let (workspace, names) = (
+        &deployment.workspace,
+        quoted_list(&herds.into_iter().cloned().collect::<Vec<_>>()),
+    );
+    Err(Status::invalid_argument(match names.is_empty() {
+        true => format!("`{workspace}` has no scenarios"),
+        false => format!(
+            "the scenarios of `{workspace}` are in {names}; erase in each of these herds with `--herd NAME`"
+        ),
+    }))
+}
+
+pub(super) async fn get_job(
+    cluster: &Cluster,
+    request: Request<api::GetRunRequest>,
+) -> RpcResult<api::JobStatus> {
+    let caller = caller(&request)?;
+    let id = request.into_inner().id;
+    cluster.barn.catch_up().await?;
+    let run = RUNS
+        .get(&cluster.barn, &id)?
+        .map(|(run, _)| run)
+        .filter(|run| run.started_by == caller.name);
+    let found = run.and_then(|run| Some((permission(run.job())?, run)));
+    let (permission, run) =
+        found.ok_or_else(|| Status::not_found(format!("you have started no job `{id}`")))?;
+    cluster.auth.require(&caller, permission, &run.herd).await?;
+    Ok(Response::new(api::JobStatus {
+        output: cluster.runs.job_output(&run)?,
+        run: Some(run),
+    }))
+}

@@ -1,0 +1,381 @@
+//! Overrides change what runs, so they need the same permission and approvals as a plan.
+
+use super::deployments::{is_allowed, not_deployed, or_default, require_reader};
+use super::{RpcResult, caller};
+use crate::auth::caller::Caller;
+use crate::auth::rbac::find_herd;
+use crate::deploy::approvals::{ApprovalStatus, ChangeRequest, record_approved};
+use crate::deploy::deployment::{Deployment, deployment_key};
+use crate::deploy::overrides::{active, check_limits, overrides_key};
+use crate::server::cluster::Cluster;
+use crate::store::Transaction;
+use crate::util::DAY;
+use prost::Message;
+use prost_types::Timestamp;
+use runi_api::v1::{self as api, Override, Overrides};
+use runi_lang::workspace::Permission;
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+use tonic::{Code, Request, Response, Status};
+
+/// What has to last longer belongs in the workspace.
+const MAX_DAYS: u32 = 366;
+/// The maximum length of each text, in bytes. The audit log must have room for all of an override.
+const MAX_TEXT: usize = 300;
+
+fn at_the_same_time() -> Status {
+    Status::aborted("the deployment or its overrides have changed at the same time; try again")
+}
+
+/// Checks what does not depend on the workspace.
+fn checked(wanted: Option<Override>, by: &str) -> Result<Override, Status> {
+    let wanted = wanted.ok_or_else(|| Status::invalid_argument("`override` is missing"))?;
+    let texts = [
+        &wanted.name,
+        &wanted.scenario,
+        &wanted.value,
+        &wanted.reason,
+    ];
+    if texts
+        .iter()
+        .any(|text| text.len() > MAX_TEXT || text.chars().any(char::is_control))
+    {
+        return Err(Status::invalid_argument(format!(
+            "a name, a value and a reason are each one line of at most {MAX_TEXT} bytes"
+        )));
+    }
+    let (now, seconds) = (SystemTime::now(), wanted.until.unwrap_or_default().seconds);
+    if seconds <= Timestamp::from(now).seconds
+        || seconds > Timestamp::from(now + DAY * MAX_DAYS).seconds
+    {
+        return Err(Status::invalid_argument(format!(
+            "an override has to end in the future, and within {MAX_DAYS} days"
+        )));
+    }
+    Ok(Override {
+        until: Some(Timestamp { seconds, nanos: 0 }),
+        by: by.to_owned(),
+        ..wanted
+    })
+}
+
+/// The overrides that a caller may see.
+pub(super) fn visible_overrides(
+    cluster: &Cluster,
+    workspace: &str,
+    environment: &str,
+    caller: &Caller,
+) -> Result<Vec<Override>, Status> {
+    let mut shown = Vec::new();
+    for mut one in active(&cluster.barn, workspace, environment)?.0 {
+        one.herds.retain(|herd| {
+            is_allowed(cluster, caller, Permission::ReadRuns, herd).unwrap_or(false)
+        });
+        if !one.herds.is_empty() {
+            shown.push(one);
+        }
+    }
+    Ok(shown)
+}
+
+/// Rejects callers that can change no scenario of a deployment, before the cluster compiles
+/// anything for them.
+async fn require_developer(
+    cluster: &Cluster,
+    caller: &Caller,
+    deployment: &Deployment,
+) -> Result<(), Status> {
+    require_reader(cluster, caller, deployment).await?;
+    let herds: BTreeSet<&String> = deployment
+        .scenarios
+        .values()
+        .map(|deployed| &deployed.herd)
+        .collect();
+    let first = |permission| {
+        herds
+            .iter()
+            .find(|herd| is_allowed(cluster, caller, permission, herd).unwrap_or(false))
+    };
+    match first(Permission::ApplyScenarios).or_else(|| first(Permission::ReadRuns)) {
+        Some(herd) => {
+            cluster
+                .auth
+                .require(caller, Permission::ApplyScenarios, herd)
+                .await
+        }
+        None => Err(at_the_same_time()),
+    }
+}
+
+/// Compiler errors can mention the files and variables of any herd.
+fn redact_error(
+    cluster: &Cluster,
+    error: Status,
+    deployment: &Deployment,
+    caller: &Caller,
+) -> Status {
+    let reads_all = deployment
+        .scenarios
+        .values()
+        .all(|one| is_allowed(cluster, caller, Permission::ReadRuns, &one.herd).unwrap_or(false));
+    if reads_all
+        || !matches!(
+            error.code(),
+            Code::InvalidArgument | Code::FailedPrecondition
+        )
+    {
+        return error;
+    }
+    let next = "only those with a role in all of its herds see the reason, but `runi check --var NAME=VALUE` shows errors";
+    Status::new(
+        error.code(),
+        format!("the overrides would not fit the workspace; {next}"),
+    )
+}
+
+/// The herds whose scenarios an override changes, if it is valid beside the others.
+async fn affected_herds(
+    cluster: &Cluster,
+    new: &Override,
+    others: &[Override],
+    deployment: &Deployment,
+    caller: &Caller,
+) -> Result<BTreeSet<String>, Status> {
+    let all = [others, std::slice::from_ref(new)].concat();
+    if new.scenario.is_empty() {
+        let shown = |error| redact_error(cluster, error, deployment, caller);
+        let before = cluster
+            .artifacts
+            .with_variables(deployment, others)
+            .await
+            .map_err(shown)?;
+        let after = cluster
+            .artifacts
+            .with_variables(deployment, &all)
+            .await
+            .map_err(shown)?;
+        let changed = before
+            .scenarios
+            .iter()
+            .filter(|(name, deployed)| after.scenarios.get(*name) != Some(*deployed));
+        return Ok(changed.map(|(_, deployed)| deployed.herd.clone()).collect());
+    }
+    let deployed = deployment.scenarios.get(&new.scenario);
+    let deployed = deployed.filter(|deployed| {
+        is_allowed(cluster, caller, Permission::ReadRuns, &deployed.herd).unwrap_or(false)
+    });
+    let deployed = deployed.ok_or_else(|| {
+        Status::not_found(format!(
+            "there is no scenario `{}`; `runi runs ps` lists them",
+            new.scenario
+        ))
+    })?;
+    let herd = find_herd(&cluster.barn, &deployed.herd)?;
+    check_limits(
+        deployed,
+        &new.scenario,
+        &all,
+        herd.as_ref().map(|stored| &stored.herd),
+    )?;
+    Ok(BTreeSet::from([deployed.herd.clone()]))
+}
+
+pub(super) async fn set_override(
+    cluster: &Cluster,
+    request: Request<api::SetOverrideRequest>,
+) -> RpcResult<Override> {
+    let caller = caller(&request)?;
+    let api::SetOverrideRequest {
+        workspace,
+        environment,
+        r#override,
+    } = request.into_inner();
+    let (environment, mut new) = (or_default(environment), checked(r#override, &caller.name)?);
+    cluster.barn.catch_up().await?;
+    let deployed = deployment_key(&workspace, &environment);
+    let missing = || not_deployed(&workspace, &environment);
+    let found = deployed.get(&cluster.barn)?;
+    let (deployment, revision) = found
+        .filter(|(deployment, _)| !deployment.scenarios.is_empty())
+        .ok_or_else(missing)?;
+    require_developer(cluster, &caller, &deployment).await?;
+    let (mut overrides, listed) = active(&cluster.barn, &workspace, &environment)?;
+    let replaced = overrides
+        .iter()
+        .position(|other| other.key() == new.key())
+        .map(|at| overrides.remove(at));
+    let mut herds = affected_herds(cluster, &new, &overrides, &deployment, &caller).await?;
+    if herds.is_empty() {
+        let next = "`runi cluster config unset` brings back the value of `Runi.toml`";
+        return Err(Status::failed_precondition(format!(
+            "this value of `{}` changes no scenario; {next}",
+            new.name
+        )));
+    }
+    new.herds = herds.iter().cloned().collect();
+    // The herds of the earlier value lose it.
+    herds.extend(replaced.iter().flat_map(|replaced| replaced.herds.clone()));
+    for herd in &herds {
+        cluster
+            .auth
+            .require(&caller, Permission::ApplyScenarios, herd)
+            .await?;
+    }
+    // The same request may come twice, and the first one has used up the approvals.
+    if replaced.as_ref() == Some(&new) {
+        return Ok(Response::new(new));
+    }
+    overrides.push(new.clone());
+    if new.scenario.is_empty() {
+        cluster
+            .artifacts
+            .check_combinations(&deployment, &overrides)
+            .await
+            .map_err(|error| redact_error(cluster, error, &deployment, &caller))?;
+    }
+    let Deployment {
+        workspace,
+        environment,
+        ..
+    } = deployment;
+    let (key, title) = (overrides_key(&workspace, &environment), new.to_string());
+    let reason = if new.reason.is_empty() {
+        String::new()
+    } else {
+        format!(", with the reason {:?}", new.reason)
+    };
+    let (action, detail) = (
+        format!("set an override for `{workspace}` in `{environment}`"),
+        format!(": {title}{reason}"),
+    );
+    let effects = herds
+        .iter()
+        .map(|herd| (herd.clone(), format!("overrides `{}`", new.key())))
+        .collect();
+    let change = ChangeRequest {
+        workspace,
+        environment,
+        revision,
+        subject: new.key(),
+        title,
+        effects,
+    };
+    let transaction = Transaction::default()
+        .require(deployed, revision)
+        .require(&key, listed);
+    let transaction = transaction.put(&key, &Overrides { overrides });
+    let (transaction, demands) = match cluster
+        .approvals
+        .check(transaction, change, &caller.name, [])
+        .await?
+    {
+        ApprovalStatus::Given(transaction, demands) => (transaction, demands),
+        ApprovalStatus::Missing(reason) => {
+            return Err(Status::failed_precondition(format!(
+                "{reason}; then repeat this command"
+            )));
+        }
+    };
+    let transaction =
+        record_approved(transaction, herds, &demands, &caller.name, &action, &detail)?;
+    if cluster.barn.commit(transaction).await?.committed {
+        Ok(Response::new(new))
+    } else {
+        Err(at_the_same_time())
+    }
+}
+
+pub(super) async fn list_overrides(
+    cluster: &Cluster,
+    request: Request<api::ListOverridesRequest>,
+) -> RpcResult<Overrides> {
+    let caller = caller(&request)?;
+    let api::ListOverridesRequest {
+        workspace,
+        environment,
+    } = request.into_inner();
+    cluster.barn.catch_up().await?;
+    Ok(Response::new(Overrides {
+        overrides: visible_overrides(cluster, &workspace, &or_default(environment), &caller)?,
+    }))
+}
+
+/// This needs no approval, because it brings back a value that was approved.
+pub(super) async fn remove_override(
+    cluster: &Cluster,
+    request: Request<api::RemoveOverrideRequest>,
+) -> RpcResult<Override> {
+    let caller = caller(&request)?;
+    let api::RemoveOverrideRequest {
+        workspace,
+        environment,
+        name,
+        scenario,
+    } = request.into_inner();
+    let (environment, name) = (
+        or_default(environment),
+        Override {
+            name,
+            scenario,
+            ..Override::default()
+        }
+        .key(),
+    );
+    cluster.barn.catch_up().await?;
+    let (mut overrides, revision) = active(&cluster.barn, &workspace, &environment)?;
+    let is_shown = visible_overrides(cluster, &workspace, &environment, &caller)?
+        .iter()
+        .any(|one| one.key() == name);
+    let at = overrides
+        .iter()
+        .position(|one| is_shown && one.key() == name);
+    let removed = overrides.remove(at.ok_or_else(|| {
+        Status::not_found(format!(
+            "`{name}` has no override; `runi cluster config list` shows all"
+        ))
+    })?);
+    for herd in &removed.herds {
+        cluster
+            .auth
+            .require(&caller, Permission::ApplyScenarios, herd)
+            .await?;
+    }
+    let key = overrides_key(&workspace, &environment);
+    let deployed = deployment_key(&workspace, &environment);
+    let found = deployed.get(&cluster.barn)?;
+    if let Some((deployment, _)) = found.as_ref().filter(|_| removed.scenario.is_empty()) {
+        cluster
+            .artifacts
+            .check_combinations(deployment, &overrides)
+            .await
+            .map_err(|error| {
+                let error = redact_error(cluster, error, deployment, &caller);
+                Status::new(
+                    error.code(),
+                    format!(
+                        "end the overrides that need `{name}` first: {}",
+                        error.message()
+                    ),
+                )
+            })?;
+    }
+    let transaction =
+        Transaction::default().require(deployed, found.map_or(0, |(_, revision)| revision));
+    let transaction = transaction
+        .require(&key, revision)
+        .put(&key, &Overrides { overrides });
+    let action = format!("ended the override of `{name}` for `{workspace}` in `{environment}`");
+    let transaction = record_approved(
+        transaction,
+        removed.herds.clone(),
+        &[],
+        &caller.name,
+        &action,
+        "",
+    )?;
+    if cluster.barn.commit(transaction).await?.committed {
+        Ok(Response::new(removed))
+    } else {
+        Err(at_the_same_time())
+    }
+}

@@ -1,0 +1,259 @@
+//! Compares an artifact with the current deployment.
+
+use super::approvals::required_approvals;
+use super::deployments::{is_allowed, or_default, require_any_role, require_reader};
+use super::overrides::visible_overrides;
+use super::warnings::missing_secrets;
+use super::{RpcResult, caller};
+use crate::auth::caller::Caller;
+use crate::auth::rbac::HERDS;
+use crate::deploy::deployment::{DEPLOYMENTS, DeclaredState, Deployment, deployment_key};
+use crate::deploy::drift::{self, undeclared_herds};
+use crate::server::cluster::Cluster;
+use crate::store::BarnError;
+use crate::store::table::TableRow;
+use crate::util::blocking;
+use runi_api::v1::action::Kind;
+use runi_api::v1::{self as api, Action};
+use runi_lang::workspace::Permission;
+use std::collections::{BTreeMap, BTreeSet};
+use tonic::{Request, Status};
+
+/// The difference between an artifact and the current deployment.
+pub(super) struct PlanComparison {
+    pub declared: DeclaredState,
+    pub known: Option<Deployment>,
+    pub plan: api::Plan,
+    /// The permissions that applying the plan requires, by herd.
+    pub needs: BTreeSet<(String, Permission)>,
+    /// The revisions of the herds that are declared or removed.
+    pub revisions: BTreeMap<String, u64>,
+}
+
+pub(crate) async fn make_plan(
+    cluster: &Cluster,
+    request: Request<api::MakePlanRequest>,
+) -> RpcResult<api::Plan> {
+    let caller = caller(&request)?;
+    require_any_role(cluster, &caller, "make plans").await?;
+    let api::MakePlanRequest {
+        artifact,
+        environment,
+        keep_drift,
+    } = request.into_inner();
+    let environment = or_default(environment);
+    cluster.barn.catch_up().await?;
+    if let Some((deployment, plan)) =
+        plan_if_unchanged(cluster, &artifact, &environment, keep_drift)?
+    {
+        require_reader(cluster, &caller, &deployment).await?;
+        return redact_plan(cluster, plan, &deployment, &caller);
+    }
+    let PlanComparison {
+        declared,
+        known,
+        mut plan,
+        ..
+    } = compare(cluster, &artifact, &environment, keep_drift).await?;
+    require_reader(cluster, &caller, &declared.deployment).await?;
+    // Anybody can give a workspace the name of another one, and the plan lists what this one has.
+    let key = deployment_key(&declared.deployment.workspace, &environment);
+    if let Some((stored, _)) = key.get(&cluster.barn)? {
+        require_reader(cluster, &caller, &stored).await?;
+    }
+    cluster
+        .artifacts
+        .check_overrides(&declared.deployment, known.as_ref())
+        .await?;
+    plan.demands = required_approvals(cluster, &plan, known.as_ref())?;
+    redact_plan(cluster, plan, &declared.deployment, &caller)
+}
+
+/// Reads an artifact that was uploaded, and compares it with what the cluster runs at the moment.
+pub(super) async fn compare(
+    cluster: &Cluster,
+    artifact: &str,
+    environment: &str,
+    keep_drift: bool,
+) -> Result<PlanComparison, Status> {
+    let (opened, _directory) = cluster.artifacts.open(artifact).await?;
+    let name = environment.to_owned();
+    // Large workspaces take long.
+    let read = move || {
+        DeclaredState::of(&opened, &name)
+            .map_err(|error| Status::invalid_argument(error.to_string()))
+    };
+    let declared = blocking(read).await?;
+    let declared = declared.ok_or_else(|| {
+        Status::not_found(format!("the workspace has no environment `{environment}`"))
+    })?;
+    let wanted = &declared.deployment;
+    if let Some(reason) = wanted
+        .foreign_secret()
+        .or_else(|| declared.obstacle.clone())
+    {
+        return Err(Status::failed_precondition(reason));
+    }
+    let known = deployment_key(&wanted.workspace, environment).get(&cluster.barn)?;
+    let (known, revision) = known.map_or((None, 0), |(known, revision)| (Some(known), revision));
+    if let Some(reason) = known
+        .as_ref()
+        .and_then(|known| wanted.renamed_stream(known))
+    {
+        return Err(Status::failed_precondition(reason));
+    }
+    let mut plan = scenario_plan(cluster, wanted, known.as_ref(), revision, keep_drift)?;
+    let mut revisions = BTreeMap::new();
+    plan.actions
+        .extend(herd_actions(cluster, &declared, &mut revisions)?);
+    // Whoever moves a scenario to another herd needs the consent of both.
+    let moved = known
+        .iter()
+        .flat_map(|known| &known.scenarios)
+        .filter(|(name, before)| {
+            wanted
+                .scenarios
+                .get(*name)
+                .is_some_and(|deployed| deployed.herd != before.herd)
+        });
+    let moved = moved.map(|(_, before)| (before.herd.clone(), Permission::ApplyScenarios));
+    let needed = |action: &Action| {
+        if action.scenario.is_empty() {
+            Permission::ApplyHerd
+        } else {
+            Permission::ApplyScenarios
+        }
+    };
+    let needs = plan
+        .actions
+        .iter()
+        .map(|action| (action.herd.clone(), needed(action)))
+        .chain(moved)
+        .collect();
+    Ok(PlanComparison {
+        declared,
+        known,
+        plan,
+        needs,
+        revisions,
+    })
+}
+
+/// The actions for a deployment's scenarios.
+fn scenario_plan(
+    cluster: &Cluster,
+    wanted: &Deployment,
+    known: Option<&Deployment>,
+    revision: u64,
+    keep_drift: bool,
+) -> Result<api::Plan, Status> {
+    let drifted = if keep_drift {
+        BTreeSet::new()
+    } else {
+        drift::drifted(&cluster.barn, wanted)?
+    };
+    Ok(api::Plan {
+        keep_drift,
+        ..wanted.plan(known, revision, &drifted)
+    })
+}
+
+/// The plan for an artifact that runs already. `None` if something may have changed. This needs no
+/// look into the artifact, which can be large.
+fn plan_if_unchanged(
+    cluster: &Cluster,
+    artifact: &str,
+    environment: &str,
+    keep_drift: bool,
+) -> Result<Option<(Deployment, api::Plan)>, Status> {
+    let entries = DEPLOYMENTS.rows(&cluster.barn)?;
+    let read = |entry: &TableRow<Deployment>| Ok((entry.decode()?, entry.revision));
+    let deployments = entries
+        .iter()
+        .map(read)
+        .collect::<Result<Vec<_>, BarnError>>()?;
+    let own = deployments
+        .iter()
+        .find(|(known, _)| known.artifact == artifact && known.environment == environment);
+    let Some((known, revision)) = own else {
+        return Ok(None);
+    };
+    // All environments share the herds, and other artifacts may have changed them.
+    if deployments
+        .iter()
+        .any(|(other, _)| other.workspace == known.workspace && other.artifact != artifact)
+    {
+        return Ok(None);
+    }
+    Ok(Some((
+        known.clone(),
+        scenario_plan(cluster, known, Some(known), *revision, keep_drift)?,
+    )))
+}
+
+/// The herds that are new, changed or not declared any more.
+fn herd_actions(
+    cluster: &Cluster,
+    declared: &DeclaredState,
+    revisions: &mut BTreeMap<String, u64>,
+) -> Result<Vec<Action>, Status> {
+    let mut actions = Vec::new();
+    for (name, herd) in &declared.herds {
+        let known = HERDS.get(&cluster.barn, name)?;
+        revisions.insert(
+            name.clone(),
+            known.as_ref().map_or(0, |(_, revision)| *revision),
+        );
+        let kind = match known.map(|(known, _)| known) {
+            None => Kind::Add,
+            Some(known) if known.workspace != declared.deployment.workspace => {
+                let message = format!(
+                    "the herd `{name}` belongs to the workspace `{}`; use another name",
+                    known.workspace
+                );
+                return Err(Status::failed_precondition(message));
+            }
+            Some(known) if known.herd != *herd => Kind::Change,
+            Some(_) => continue,
+        };
+        actions.push(Action {
+            kind: kind.into(),
+            scenario: String::new(),
+            herd: name.clone(),
+        });
+    }
+    for (herd, revision) in undeclared_herds(&cluster.barn, declared)? {
+        revisions.insert(herd.clone(), revision);
+        actions.push(Action {
+            kind: Kind::Remove.into(),
+            scenario: String::new(),
+            herd,
+        });
+    }
+    Ok(actions)
+}
+
+/// Hides the names of scenarios that the caller may not see. It cannot apply such a plan anyway.
+fn redact_plan(
+    cluster: &Cluster,
+    mut plan: api::Plan,
+    deployment: &Deployment,
+    caller: &Caller,
+) -> RpcResult<api::Plan> {
+    let herds: BTreeSet<String> = plan
+        .actions
+        .iter()
+        .map(|action| action.herd.clone())
+        .collect();
+    for herd in herds {
+        if !is_allowed(cluster, caller, Permission::ReadRuns, &herd)? {
+            let hidden = plan
+                .actions
+                .iter_mut()
+                .filter(|action| action.herd == herd && !action.scenario.is_empty());
+            hidden.for_each(|action| "(hidden)".clone_into(&mut action.scenario));
+        }
+    }
+    plan.overrides = visible_overrides(cluster, &plan.workspace, &plan.environment, caller)?;
+    Ok(missing_secrets(cluster, caller, deployment)?.attach_to(plan))
+}

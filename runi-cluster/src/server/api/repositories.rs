@@ -1,0 +1,327 @@
+//! GitOps repositories. Only administrators add them, because servers connect to their URLs.
+
+use super::accounts::require_admin;
+use super::deployments::{is_allowed, or_default};
+use super::{RpcResult, caller};
+use crate::auth::accounts::ACCOUNTS;
+use crate::auth::audit::{AuditReaders, record_for};
+use crate::auth::caller::Caller;
+use crate::auth::rbac::{HERDS, StoredHerd};
+use crate::auth::secrets::secret_key;
+use crate::deploy::deployment::deployment_key;
+use crate::deploy::drift::retired;
+use crate::deploy::git::{REPOSITORIES, check_settings, repository_key};
+use crate::server::cluster::Cluster;
+use crate::server::gitops::short;
+use crate::store::Transaction;
+use crate::util::invalid_argument;
+use prost::Message;
+use runi_api::v1::{self as api, Progress, Repository};
+use runi_lang::workspace::Permission;
+use runi_model::name::slug;
+use std::collections::BTreeSet;
+use tonic::{Request, Response, Status};
+
+/// The default polling interval.
+const DEFAULT_POLL_SECONDS: u32 = 60;
+/// The minimum length of an abbreviated commit id.
+const MIN_COMMIT_DIGITS: usize = 12;
+
+fn missing(workspace: &str, environment: &str) -> Status {
+    Status::not_found(format!(
+        "the cluster follows no branch for `{workspace}` in `{environment}`; `runi cluster gitops list` shows all"
+    ))
+}
+
+fn readers(herds: BTreeSet<String>) -> AuditReaders {
+    herds.into_iter().map(|herd| (herd, None)).collect()
+}
+
+fn described(repository: &Repository) -> String {
+    let Repository {
+        workspace,
+        environment,
+        url,
+        branch,
+        ..
+    } = repository;
+    format!("`{branch}` of {url} for `{workspace}` in `{environment}`")
+}
+
+/// The herds that a commit can change at the moment. Before the first one, this is the herd with
+/// the workspace's name.
+fn herds_of_workspace(
+    cluster: &Cluster,
+    repository: &Repository,
+) -> Result<BTreeSet<String>, Status> {
+    let Repository {
+        workspace,
+        environment,
+        ..
+    } = repository;
+    let stored = HERDS.values(&cluster.barn)?;
+    let is_own = |stored: &StoredHerd| {
+        stored.workspace == *workspace && *stored != retired(workspace, &stored.herd.name)
+    };
+    let mut herds: BTreeSet<String> = stored
+        .into_iter()
+        .filter(is_own)
+        .map(|stored| stored.herd.name)
+        .collect();
+    // Scenarios can be in a herd that no file declares.
+    let deployment = deployment_key(workspace, environment).get(&cluster.barn)?;
+    herds.extend(
+        deployment
+            .into_iter()
+            .flat_map(|(deployment, _)| deployment.scenarios.into_values())
+            .map(|deployed| deployed.herd),
+    );
+    Ok(if herds.is_empty() {
+        BTreeSet::from([slug(workspace)])
+    } else {
+        herds
+    })
+}
+
+/// What a caller may see of a repository. `None` without a role in a herd of its workspace.
+fn visible_repository(
+    cluster: &Cluster,
+    mut repository: Repository,
+    caller: &Caller,
+) -> Result<Option<Repository>, Status> {
+    let herds = herds_of_workspace(cluster, &repository)?;
+    let readable = herds
+        .iter()
+        .filter(|herd| is_allowed(cluster, caller, Permission::ReadRuns, herd).unwrap_or(false))
+        .count();
+    if !caller.is_admin {
+        repository.secret.clear();
+    }
+    // A reason can name the scenarios of any herd, and quote their files.
+    if let Some(progress) = repository
+        .progress
+        .as_mut()
+        .filter(|progress| readable < herds.len() && !progress.reason.is_empty())
+    {
+        "only those with a role in all herds of the workspace see the reason"
+            .clone_into(&mut progress.reason);
+    }
+    Ok((readable > 0).then_some(repository))
+}
+
+/// Rejects an account or a secret that the cluster cannot use.
+fn check_account_and_secret(cluster: &Cluster, repository: &Repository) -> Result<(), Status> {
+    let Repository {
+        account: name,
+        secret,
+        ..
+    } = repository;
+    let next = "`runi cluster auth add gitops --out gitops.json` creates one for `--as gitops`";
+    match ACCOUNTS.get(&cluster.barn, &name)? {
+        None => {
+            return Err(Status::not_found(format!(
+                "there is no account `{name}`; {next}"
+            )));
+        }
+        // The cluster would never learn that the provider has blocked its owner.
+        Some((account, _)) if !account.provider.is_empty() => {
+            return Err(Status::failed_precondition(format!(
+                "commits cannot be applied with the account of a login; {next}"
+            )));
+        }
+        Some(_) => {}
+    }
+    // The text is not repeated, because it may be the password itself.
+    let (herd, name) = secret.split_once('/').unwrap_or_default();
+    if !secret.is_empty() && secret_key(herd, name).row(&cluster.barn)?.is_none() {
+        return Err(Status::not_found(
+            "the cluster has no secret with this name; `runi cluster secret set HERD/NAME` stores one",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) async fn add_repository(
+    cluster: &Cluster,
+    request: Request<api::AddRepositoryRequest>,
+) -> RpcResult<Repository> {
+    let caller = require_admin(cluster, &request, "add repositories").await?;
+    let wanted = request
+        .into_inner()
+        .repository
+        .ok_or_else(|| Status::invalid_argument("`repository` is missing"))?;
+    let repository = Repository {
+        environment: or_default(wanted.environment),
+        account: if wanted.account.is_empty() {
+            caller.name.clone()
+        } else {
+            wanted.account
+        },
+        every: if wanted.every == 0 {
+            DEFAULT_POLL_SECONDS
+        } else {
+            wanted.every
+        },
+        id: uuid::Uuid::new_v4().to_string(),
+        requests: 1,
+        force: String::new(),
+        remove: String::new(),
+        progress: Some(Progress::default()),
+        ..wanted
+    };
+    check_settings(&repository).map_err(invalid_argument)?;
+    cluster.barn.catch_up().await?;
+    check_account_and_secret(cluster, &repository)?;
+    let key = repository_key(&repository.workspace, &repository.environment);
+    let transaction = Transaction::default()
+        .require(&key, 0)
+        .put(&key, &repository);
+    let action = format!(
+        "let the cluster follow {} as `{}`",
+        described(&repository),
+        repository.account
+    );
+    let herds = readers(herds_of_workspace(cluster, &repository)?);
+    cluster
+        .barn
+        .commit(record_for(herds, transaction, &caller.name, action)?)
+        .await?;
+    // The same request may come twice.
+    let settings = |one: &Repository| {
+        (
+            [
+                &one.url,
+                &one.branch,
+                &one.directory,
+                &one.secret,
+                &one.account,
+            ]
+            .map(String::clone),
+            one.every,
+        )
+    };
+    match key.get(&cluster.barn)? {
+        Some((known, _)) if settings(&known) == settings(&repository) => Ok(Response::new(known)),
+        Some((known, _)) => Err(Status::already_exists(format!(
+            "the cluster follows {}; use `runi cluster gitops remove` first",
+            described(&known)
+        ))),
+        None => Err(Status::aborted(
+            "somebody has removed it at the same time; try again",
+        )),
+    }
+}
+
+pub(super) async fn list_repositories(
+    cluster: &Cluster,
+    request: Request<api::ListRepositoriesRequest>,
+) -> RpcResult<api::ListRepositoriesResponse> {
+    let caller = caller(&request)?;
+    cluster.barn.catch_up().await?;
+    let all = REPOSITORIES.values(&cluster.barn)?;
+    let shown = all
+        .into_iter()
+        .filter_map(|repository| visible_repository(cluster, repository, &caller).transpose());
+    Ok(Response::new(api::ListRepositoriesResponse {
+        repositories: shown.collect::<Result<_, _>>()?,
+    }))
+}
+
+pub(super) async fn sync_repository(
+    cluster: &Cluster,
+    request: Request<api::SyncRepositoryRequest>,
+) -> RpcResult<Repository> {
+    let caller = caller(&request)?;
+    let api::SyncRepositoryRequest {
+        workspace,
+        environment,
+        force,
+        remove,
+    } = request.into_inner();
+    let environment = or_default(environment);
+    let (key, missing) = (repository_key(&workspace, &environment), || {
+        missing(&workspace, &environment)
+    });
+    cluster.barn.catch_up().await?;
+    loop {
+        let (mut repository, revision) = key.get(&cluster.barn)?.ok_or_else(missing)?;
+        visible_repository(cluster, repository.clone(), &caller)?.ok_or_else(missing)?;
+        // A request also undoes a rollback. What lifts a guard can change the herds, too.
+        let herds = herds_of_workspace(cluster, &repository)?;
+        for herd in &herds {
+            cluster
+                .auth
+                .require(&caller, Permission::ApplyScenarios, herd)
+                .await?;
+            if !force.is_empty() || !remove.is_empty() {
+                cluster
+                    .auth
+                    .require(&caller, Permission::ApplyHerd, herd)
+                    .await?;
+            }
+        }
+        let mut action = format!("asked to apply {}", described(&repository));
+        let head = repository.progress.clone().unwrap_or_default().head;
+        for (named, allowed, phrase) in [
+            (&force, &mut repository.force, "rewrite"),
+            (&remove, &mut repository.remove, "remove"),
+        ] {
+            if named.is_empty() {
+                continue;
+            }
+            if named.len() < MIN_COMMIT_DIGITS || !head.starts_with(named) {
+                let message = format!(
+                    "the cluster has seen the commit `{}` last; name it with {MIN_COMMIT_DIGITS} digits or more",
+                    short(&head)
+                );
+                return Err(Status::failed_precondition(message));
+            }
+            allowed.clone_from(&head);
+            action.push_str(&format!(
+                ", and let the commit {head} {phrase} what was applied"
+            ));
+        }
+        repository.requests += 1;
+        let transaction = Transaction::default()
+            .require(&key, revision)
+            .put(&key, &repository);
+        let transaction = record_for(readers(herds), transaction, &caller.name, action)?;
+        if cluster.barn.commit(transaction).await?.committed {
+            return visible_repository(cluster, repository, &caller)?
+                .map(Response::new)
+                .ok_or_else(missing);
+        }
+    }
+}
+
+pub(super) async fn remove_repository(
+    cluster: &Cluster,
+    request: Request<api::RemoveRepositoryRequest>,
+) -> RpcResult<Repository> {
+    let caller = require_admin(cluster, &request, "remove repositories").await?;
+    let api::RemoveRepositoryRequest {
+        workspace,
+        environment,
+    } = request.into_inner();
+    let environment = or_default(environment);
+    let key = repository_key(&workspace, &environment);
+    cluster.barn.catch_up().await?;
+    loop {
+        let (repository, revision) = key
+            .get(&cluster.barn)?
+            .ok_or_else(|| missing(&workspace, &environment))?;
+        let (herds, action) = (
+            herds_of_workspace(cluster, &repository)?,
+            format!("stopped following {}", described(&repository)),
+        );
+        let removal = record_for(
+            readers(herds),
+            Transaction::default().require(&key, revision).remove(&key),
+            &caller.name,
+            action,
+        );
+        if cluster.barn.commit(removal?).await?.committed {
+            return Ok(Response::new(repository));
+        }
+    }
+}

@@ -1,0 +1,637 @@
+//! Starting, listing, watching and cancelling runs, and reading their logs.
+
+use super::deployments::{is_allowed, not_deployed, or_default, require_reader};
+use super::{IDEMPOTENCY_KEY, RpcResult, caller, traceparent};
+use crate::auth::audit::{only, record_for};
+use crate::auth::caller::Caller;
+use crate::auth::rbac::find_herd;
+use crate::deploy::deployment::{Deployment, deployment_key};
+use crate::scheduling::backfill::Backfill;
+use crate::scheduling::decisions::replay;
+use crate::scheduling::runs::{cancel, new_runs};
+use crate::server::cluster::Cluster;
+use crate::store::runs::{RUNS, has_ended, latest_key, log_table, put_run};
+use crate::store::table::{Key, Table};
+use crate::store::{BarnError, KeyEvent, Transaction};
+use crate::util::{DAY, blocking, invalid_argument, seconds_now};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
+use prost::Message;
+use runi_api::v1::run::State;
+use runi_api::v1::{self as api, Run};
+use runi_lang::workspace::Permission;
+use runi_model::diagnostics::nearest;
+use runi_telemetry::Work;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant, SystemTime};
+use tonic::{Request, Response, Status};
+
+const REQUESTS: Table<IdempotencyRecord> = Table::new("requests/");
+
+/// The size of a page if the caller does not choose one.
+const DEFAULT_PAGE_SIZE: usize = 100;
+const MAX_PAGE: usize = 1000;
+/// How many decisions about a run are repeated.
+const MAX_DECISIONS: usize = 10;
+/// How many parts of a log are sent at once.
+const LOG_PARTS: usize = 16;
+
+/// After this time, a watch has to begin again.
+const MAX_STREAM_DURATION: Duration = Duration::from_secs(3600);
+/// How long a watch takes to notice that another server leads.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) type LogStream = BoxStream<'static, Result<api::LogChunk, Status>>;
+pub(super) type RunChangeStream = BoxStream<'static, Result<api::RunChange, Status>>;
+
+pub(super) fn page_size(wanted: u32) -> usize {
+    if wanted == 0 {
+        DEFAULT_PAGE_SIZE
+    } else {
+        (wanted as usize).min(MAX_PAGE)
+    }
+}
+
+/// Identifies a request across retries, so that it starts runs only once.
+pub(crate) struct IdempotencyKey {
+    /// Where its response is stored.
+    key: Key<IdempotencyRecord>,
+    /// The hash of the request.
+    content: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct IdempotencyRecord {
+    lease: String,
+    content: String,
+    runs: Vec<String>,
+}
+
+impl IdempotencyKey {
+    /// `None` if the request has no idempotency key.
+    pub(super) fn of(request: &Request<impl Message>, caller: &Caller) -> Option<Self> {
+        let key = request
+            .metadata()
+            .get(IDEMPOTENCY_KEY)
+            .filter(|key| !key.is_empty())?;
+        // A scoped token must not get the responses to wider ones.
+        let scope = serde_json::to_string(&caller.scope).ok()?;
+        let key = REQUESTS
+            .key(&blake3::hash(format!("{}\n{scope}\n{key:?}", caller.name).as_bytes()).to_hex());
+        Some(Self {
+            key,
+            content: blake3::hash(&request.get_ref().encode_to_vec())
+                .to_hex()
+                .to_string(),
+        })
+    }
+
+    /// The same with another hash.
+    pub(super) fn with_content(self, content: String) -> Self {
+        Self { content, ..self }
+    }
+}
+
+/// A run that the caller may see. To others, it looks like one that does not exist.
+pub(super) fn known_run(
+    cluster: &Cluster,
+    id: &str,
+    caller: &Caller,
+) -> Result<(Run, u64), Status> {
+    let missing = || Status::not_found(format!("there is no run `{id}`"));
+    let (run, revision) = RUNS.get(&cluster.barn, id)?.ok_or_else(missing)?;
+    if is_allowed(cluster, caller, Permission::ReadRuns, &run.herd)? {
+        Ok((run, revision))
+    } else {
+        Err(missing())
+    }
+}
+
+/// The runs that the same request has started before. The response is kept for about a day after
+/// the last attempt.
+pub(super) async fn earlier_runs(
+    cluster: &Cluster,
+    request: Option<&IdempotencyKey>,
+    caller: &Caller,
+) -> Result<Option<Vec<Run>>, Status> {
+    let Some(request) = request else {
+        return Ok(None);
+    };
+    let Some((known, _)) = request.key.get(&cluster.barn)? else {
+        return Ok(None);
+    };
+    if known.content != request.content {
+        return Err(Status::invalid_argument(format!(
+            "another request had the same `{IDEMPOTENCY_KEY}`; choose a new one"
+        )));
+    }
+    let run = |id: &String| {
+        RUNS.get(&cluster.barn, id)
+            .map(|run| run.map(|(run, _)| run))
+            .transpose()
+    };
+    let runs: Vec<Run> = known
+        .runs
+        .iter()
+        .filter_map(run)
+        .collect::<Result<_, _>>()?;
+    for herd in runs.iter().map(|run| &run.herd).collect::<BTreeSet<_>>() {
+        cluster
+            .auth
+            .require(caller, Permission::ReadRuns, herd)
+            .await?;
+    }
+    let now = SystemTime::now();
+    // Renew at most hourly, so that retries rarely write. A failed renewal does not affect the
+    // response.
+    if request
+        .key
+        .leased_row(&cluster.barn)?
+        .is_some_and(|(_, until)| until < now + DAY - DAY / 24)
+        && let Err(error) = cluster
+            .barn
+            .commit(Transaction::default().renew(&known.lease, now, DAY))
+            .await
+    {
+        tracing::debug!(%error, "the answer to a request is not kept longer");
+    }
+    Ok(Some(runs))
+}
+
+/// Stores new runs with the other changes of a transaction. `false` if its conditions do not hold.
+pub(super) async fn commit_new_runs(
+    cluster: &Cluster,
+    mut transaction: Transaction,
+    runs: &[Run],
+    request: Option<&IdempotencyKey>,
+) -> Result<bool, Status> {
+    for run in runs {
+        transaction = put_run(transaction, run);
+        // A job says nothing about a scenario's state.
+        if !run.job().is_some() {
+            transaction = transaction.put(&latest_key(run), &run.id);
+        }
+    }
+    if let Some(IdempotencyKey { key, content }) = request {
+        let runs = runs.iter().map(|run| run.id.clone()).collect();
+        let answered = IdempotencyRecord {
+            lease: uuid::Uuid::new_v4().to_string(),
+            content: content.clone(),
+            runs,
+        };
+        transaction = transaction.require(key, 0).try_put(&key, &answered)?;
+        transaction = transaction.grant(&answered.lease, SystemTime::now() + DAY, [key]);
+    }
+    Ok(cluster.barn.commit(transaction).await?.committed)
+}
+
+pub(super) async fn start_runs(
+    cluster: &Cluster,
+    request: Request<api::StartRunsRequest>,
+) -> RpcResult<api::StartRunsResponse> {
+    let caller = caller(&request)?;
+    let key = IdempotencyKey::of(&request, &caller);
+    let parent = traceparent(&request);
+    let api::StartRunsRequest {
+        workspace,
+        environment,
+        scenarios,
+        start,
+        end,
+        again,
+        accept_gaps,
+    } = request.into_inner();
+    let backfill = Backfill::of(&start, &end, again).map_err(invalid_argument)?;
+    let environment = or_default(environment);
+    cluster.barn.catch_up().await?;
+    if let Some(runs) = earlier_runs(cluster, key.as_ref(), &caller).await? {
+        return Ok(Response::new(api::StartRunsResponse { runs }));
+    }
+    let deployed = deployment_key(&workspace, &environment);
+    let (deployment, revision) = deployed
+        .get(&cluster.barn)?
+        .ok_or_else(|| not_deployed(&workspace, &environment))?;
+    let named = || {
+        scenarios
+            .iter()
+            .map(|name| name.strip_suffix('+').unwrap_or(name))
+    };
+    let chosen = select_scenarios(cluster, &caller, &deployment, &scenarios)?;
+    let herds: BTreeSet<&String> = chosen
+        .iter()
+        .filter_map(|name| Some(&deployment.scenarios.get(name)?.herd))
+        .collect();
+    if chosen.is_empty() && !deployment.scenarios.is_empty() {
+        require_reader(cluster, &caller, &deployment).await?;
+        return Ok(Response::new(api::StartRunsResponse::default()));
+    }
+    let mut declared = BTreeMap::new();
+    for &herd in &herds {
+        cluster
+            .auth
+            .require(&caller, Permission::StartRuns, herd)
+            .await?;
+        if let Some(stored) = find_herd(&cluster.barn, herd)? {
+            declared.insert(herd.clone(), stored.herd);
+        }
+    }
+    let ids = RUNS.new_ids(&cluster.barn)?;
+    let mut runs = match &backfill {
+        Some(backfill) => backfill
+            .runs(ids, &deployment, &chosen, &caller.name, seconds_now())
+            .map_err(invalid_argument)?,
+        None => new_runs(ids, &deployment, &chosen, &caller.name, &|herd| {
+            declared.get(herd)
+        }),
+    };
+    let during = backfill
+        .map(|backfill| format!(" {backfill}"))
+        .unwrap_or_default();
+    let during = if accept_gaps {
+        format!("{during}, and accepted gaps")
+    } else {
+        during
+    };
+    for run in &mut runs {
+        run.traceparent.clone_from(&parent);
+        run.accept_gaps = accept_gaps && named().any(|name| name == run.scenario);
+    }
+    let transaction = Transaction::default().require(&deployed, revision);
+    let transaction = audit_start(transaction, &deployment, &runs, &during, &caller)?;
+    if commit_new_runs(cluster, transaction, &runs, key.as_ref()).await? {
+        return Ok(Response::new(api::StartRunsResponse { runs }));
+    }
+    // A concurrent retry of the same request may have won.
+    match earlier_runs(cluster, key.as_ref(), &caller).await? {
+        Some(runs) => Ok(Response::new(api::StartRunsResponse { runs })),
+        None => Err(Status::aborted(
+            "the deployment has changed at the same time; try again",
+        )),
+    }
+}
+
+pub(super) async fn list_runs(
+    cluster: &Cluster,
+    request: Request<api::ListRunsRequest>,
+) -> RpcResult<api::ListRunsResponse> {
+    let caller = caller(&request)?;
+    let api::ListRunsRequest {
+        workspace,
+        scenario,
+        page_size,
+        page_token,
+    } = request.into_inner();
+    if !page_token.is_empty() && page_token.parse::<uuid::Uuid>().is_err() {
+        return Err(Status::invalid_argument(
+            "`page_token` is not from an earlier answer",
+        ));
+    }
+    let size = self::page_size(page_size);
+    cluster.barn.catch_up().await?;
+    let is_wanted = |run: &Run| {
+        (workspace.is_empty() || run.workspace == workspace)
+            && (scenario.is_empty() || run.scenario == scenario)
+    };
+    let revision = cluster.barn.revision()?;
+    let (mut runs, mut before) = (Vec::new(), page_token);
+    let mut readable: BTreeMap<String, bool> = BTreeMap::new();
+    loop {
+        let entries = RUNS.rows_before(&cluster.barn, &before, MAX_PAGE)?;
+        for entry in &entries {
+            let run: Run = entry.decode()?;
+            if !readable.contains_key(&run.herd) {
+                readable.insert(
+                    run.herd.clone(),
+                    is_allowed(cluster, &caller, Permission::ReadRuns, &run.herd)?,
+                );
+            }
+            if is_wanted(&run) && readable.get(&run.herd) == Some(&true) {
+                if runs.len() == size {
+                    return Ok(Response::new(api::ListRunsResponse {
+                        runs,
+                        next_page_token: before,
+                        revision,
+                    }));
+                }
+                runs.push(run);
+            }
+            entry.id().clone_into(&mut before);
+        }
+        if entries.len() < MAX_PAGE {
+            return Ok(Response::new(api::ListRunsResponse {
+                runs,
+                next_page_token: String::new(),
+                revision,
+            }));
+        }
+    }
+}
+
+pub(super) async fn watch_runs(
+    cluster: &Cluster,
+    request: Request<api::WatchRunsRequest>,
+) -> RpcResult<RunChangeStream> {
+    let caller = caller(&request)?;
+    let api::WatchRunsRequest {
+        workspace,
+        revision,
+    } = request.into_inner();
+    cluster.barn.catch_up().await?;
+    let start = if revision == 0 {
+        cluster.barn.revision()?
+    } else {
+        revision
+    };
+    let (cluster, begin) = (cluster.clone(), Instant::now());
+    let parts = stream::try_unfold(
+        (cluster.barn.revisions(), start),
+        move |(mut revisions, mut after)| {
+            let (cluster, token, workspace) =
+                (cluster.clone(), caller.token.clone(), workspace.clone());
+            async move {
+                loop {
+                    let now = *revisions.borrow_and_update();
+                    if !cluster.barn.is_leader() || begin.elapsed() > MAX_STREAM_DURATION {
+                        return Err(Status::unavailable(
+                            "another server leads now, or the call has taken an hour; begin again",
+                        ));
+                    }
+                    let caller = cluster.auth.authenticate(&token)?;
+                    let changes = cluster.barn.changes(after, RUNS.prefix());
+                    let changes = changes.ok_or_else(|| {
+                        Status::out_of_range("these changes are forgotten; list the runs again")
+                    })?;
+                    after = changes.last().map_or(after, |last| last.revision).max(now);
+                    let mut runs = Vec::new();
+                    for KeyEvent {
+                        revision, value, ..
+                    } in changes
+                    {
+                        let Some(run) = value.and_then(|value| Run::decode(value.as_slice()).ok())
+                        else {
+                            continue;
+                        };
+                        let can_read = cluster
+                            .auth
+                            .decide(&caller, Permission::ReadRuns, &run.herd)?
+                            .is_ok();
+                        if can_read && (workspace.is_empty() || run.workspace == workspace) {
+                            runs.push(api::RunChange {
+                                revision,
+                                run: Some(run),
+                            });
+                        }
+                    }
+                    // Several runs can share a revision. A client that resumes in the middle must
+                    // receive the rest.
+                    let last_ones: Vec<bool> = (1..=runs.len())
+                        .map(|next| {
+                            runs.get(next).map(|run| run.revision)
+                                != runs.get(next - 1).map(|run| run.revision)
+                        })
+                        .collect();
+                    for (run, is_last) in runs.iter_mut().zip(last_ones) {
+                        run.revision -= u64::from(!is_last);
+                    }
+                    if !runs.is_empty() {
+                        return Ok(Some((
+                            stream::iter(runs.into_iter().map(Ok)),
+                            (revisions, after),
+                        )));
+                    }
+                    let _ = tokio::time::timeout(LEADER_CHECK_INTERVAL, revisions.changed()).await;
+                }
+            }
+        },
+    );
+    Ok(Response::new(parts.try_flatten().boxed()))
+}
+
+pub(super) async fn get_run(
+    cluster: &Cluster,
+    request: Request<api::GetRunRequest>,
+) -> RpcResult<Run> {
+    let caller = caller(&request)?;
+    cluster.barn.catch_up().await?;
+    Ok(Response::new(
+        known_run(cluster, &request.into_inner().id, &caller)?.0,
+    ))
+}
+
+pub(super) async fn explain_run(
+    cluster: &Cluster,
+    request: Request<api::ExplainRunRequest>,
+) -> RpcResult<api::Explanation> {
+    let caller = caller(&request)?;
+    cluster.barn.catch_up().await?;
+    let (run, _) = known_run(cluster, &request.into_inner().id, &caller)?;
+    let barn = cluster.barn.clone();
+    // A round can have thousands of runs.
+    let repeat = move || {
+        let decided = run
+            .events
+            .iter()
+            .rev()
+            .filter(|event| !event.round.is_empty())
+            .take(MAX_DECISIONS);
+        decided
+            .filter_map(|event| replay(&barn, &event.round, &run.id).transpose())
+            .collect::<Result<_, _>>()
+            .map_err(Status::from)
+    };
+    Ok(Response::new(api::Explanation {
+        decisions: blocking(repeat).await?,
+    }))
+}
+
+pub(super) async fn cancel_run(
+    cluster: &Cluster,
+    request: Request<api::CancelRunRequest>,
+) -> RpcResult<Run> {
+    let caller = caller(&request)?;
+    let id = request.into_inner().id;
+    cluster.barn.catch_up().await?;
+    loop {
+        let (mut run, revision) = known_run(cluster, &id, &caller)?;
+        if has_ended(&run) || !run.cancelled_by.is_empty() {
+            return Ok(Response::new(run));
+        }
+        // Whoever may only run scenarios must not stop an erasure.
+        let of_job = super::jobs::permission(run.job())
+            .filter(|_| !run.job().is_preview() || run.started_by == caller.name);
+        cluster
+            .auth
+            .require(&caller, of_job.unwrap_or(Permission::CancelRuns), &run.herd)
+            .await?;
+        if run.following.is_some() {
+            let name = &run.scenario;
+            let next = format!(
+                "`runi runs pause {name}` stops it, and `runi runs trigger {name}` restarts it"
+            );
+            return Err(Status::failed_precondition(format!(
+                "`{name}` is a stream, which the cluster would start again; {next}"
+            )));
+        }
+        cancel(&mut run, &caller.name);
+        let transaction = put_run(
+            Transaction::default().require(RUNS.key(&run.id), revision),
+            &run,
+        );
+        let action = format!("cancelled the run {id} of `{}`", run.scenario);
+        let mut transaction = record_for(only(&run.herd), transaction, &caller.name, action)?;
+        if has_ended(&run) && run.job().is_some() {
+            transaction = cluster.runs.end_job(transaction, &run, None)?;
+        }
+        if cluster
+            .runs
+            .commit_run(transaction, &run, Work::default())
+            .await?
+        {
+            if run.state() == State::Running {
+                cluster.agents.cancel(&run);
+            }
+            return Ok(Response::new(run));
+        }
+    }
+}
+
+pub(super) async fn read_log(
+    cluster: &Cluster,
+    request: Request<api::ReadLogRequest>,
+) -> RpcResult<LogStream> {
+    let caller = caller(&request)?;
+    let api::ReadLogRequest { id, follow } = request.into_inner();
+    cluster.barn.catch_up().await?;
+    cluster
+        .auth
+        .require(
+            &caller,
+            Permission::ReadLogs,
+            &known_run(cluster, &id, &caller)?.0.herd,
+        )
+        .await?;
+    let (cluster, begin) = (cluster.clone(), Instant::now());
+    let parts = stream::try_unfold(
+        (cluster.barn.revisions(), String::new(), false),
+        move |(mut revisions, after, is_last)| {
+            let (cluster, token, id) = (cluster.clone(), caller.token.clone(), id.clone());
+            async move {
+                if is_last {
+                    return Ok(None);
+                }
+                loop {
+                    revisions.borrow_and_update();
+                    if begin.elapsed() > MAX_STREAM_DURATION {
+                        return Err(Status::unavailable(
+                            "the call has taken an hour; begin again",
+                        ));
+                    }
+                    // The state comes first. What is printed after it was read comes with the next
+                    // part.
+                    let caller = cluster.auth.authenticate(&token)?;
+                    let (run, _) = known_run(&cluster, &id, &caller)?;
+                    cluster
+                        .auth
+                        .require(&caller, Permission::ReadLogs, &run.herd)
+                        .await?;
+                    let has_ended = !follow || has_ended(&run);
+                    let entries = log_table(&id).rows_after(&cluster.barn, &after, LOG_PARTS)?;
+                    let is_last = has_ended && entries.len() < LOG_PARTS;
+                    if let Some(last) = entries.last() {
+                        let text = entries
+                            .iter()
+                            .map(|entry| String::from_utf8_lossy(&entry.bytes))
+                            .collect();
+                        return Ok(Some((
+                            api::LogChunk { text },
+                            (revisions, last.id().to_owned(), is_last),
+                        )));
+                    }
+                    if is_last || revisions.changed().await.is_err() {
+                        return Ok(None);
+                    }
+                }
+            }
+        },
+    );
+    Ok(Response::new(parts.boxed()))
+}
+
+/// Resolves selectors to scenario names. `NAME+` includes everything downstream, and an empty list
+/// selects the whole deployment.
+fn select_scenarios(
+    cluster: &Cluster,
+    caller: &Caller,
+    deployment: &Deployment,
+    scenarios: &[String],
+) -> Result<BTreeSet<String>, Status> {
+    let workspace = &deployment.workspace;
+    let named = || {
+        scenarios
+            .iter()
+            .map(|name| name.strip_suffix('+').unwrap_or(name))
+    };
+    if let Some(unknown) = named().find(|name| !deployment.scenarios.contains_key(*name)) {
+        let visible = deployment.scenarios.iter().filter(|(_, known)| {
+            is_allowed(cluster, &caller, Permission::ReadRuns, &known.herd).unwrap_or(false)
+        });
+        let near = nearest(unknown, visible.map(|(name, _)| name.as_str()));
+        let near = near.map_or_else(String::new, |near| format!("; did you mean `{near}`?"));
+        return Err(Status::not_found(format!(
+            "`{workspace}` has no scenario `{unknown}`{near}"
+        )));
+    }
+    let mut chosen = deployment.with_downstream(
+        scenarios
+            .iter()
+            .filter_map(|name| name.strip_suffix('+'))
+            .map(str::to_owned)
+            .collect(),
+    );
+    chosen.extend(named().map(str::to_owned));
+    if scenarios.is_empty() {
+        chosen.extend(deployment.scenarios.keys().cloned());
+    }
+    // A stream that nobody has named continues as it is.
+    for (name, _) in deployment
+        .services()
+        .filter(|(name, _)| named().all(|named| named != name.as_str()))
+    {
+        chosen.remove(name);
+    }
+    Ok(chosen)
+}
+
+/// Adds the audit record for manually started runs. `during` describes their intervals.
+fn audit_start(
+    transaction: Transaction,
+    deployment: &Deployment,
+    runs: &[Run],
+    during: &str,
+    caller: &Caller,
+) -> Result<Transaction, BarnError> {
+    let (workspace, environment) = (&deployment.workspace, &deployment.environment);
+    let herds: BTreeSet<&String> = runs.iter().map(|run| &run.herd).collect();
+    let action = |herd: Option<&String>| {
+        let own = runs
+            .iter()
+            .filter(|run| herd.is_none_or(|herd| *herd == run.herd));
+        let names: BTreeSet<&str> = own.map(|run| run.scenario.as_str()).collect();
+        format!(
+            "started {} of `{workspace}` in `{environment}`{during}",
+            Vec::from_iter(names).join(", ")
+        )
+    };
+    // A herd must not learn which scenarios the others have.
+    let readers = herds
+        .iter()
+        .map(|herd| {
+            (
+                (*herd).clone(),
+                (herds.len() > 1).then(|| action(Some(herd))),
+            )
+        })
+        .collect();
+    record_for(readers, transaction, &caller.name, action(None))
+}

@@ -1,0 +1,175 @@
+//! The composition root, which builds the services of all layers.
+
+use super::{ServerOptions, dashboard};
+use crate::auth::Auth;
+use crate::auth::caller::Caller;
+use crate::auth::run_tokens::TokenSigner;
+use crate::auth::secrets::SecretStore;
+use crate::auth::vault::Vault;
+use crate::catalog::cache::{self, CatalogCache};
+use crate::deploy::approvals::{Approvals, without_proposals};
+use crate::deploy::artifacts::ArtifactStore;
+use crate::membership::registry::NodeRegistry;
+use crate::scheduling::agents::AgentPool;
+use crate::scheduling::autoscaler::{self, AutoscalerConfig, Fleet};
+use crate::scheduling::controller::{self, Controller, RoundMetrics};
+use crate::scheduling::run_manager::RunManager;
+use crate::scheduling::schedules;
+use crate::store::Barn;
+use crate::store::tls::{CertificateAuthority, NodeIdentity};
+use runi_telemetry::Telemetry;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::{Instant, SystemTime};
+use tonic::Status;
+use tonic::transport::Channel;
+
+/// The services of all layers, as request handlers use them. Cloning is cheap.
+#[derive(Clone)]
+pub(crate) struct Cluster {
+    pub barn: Barn,
+    pub identity: Arc<NodeIdentity>,
+    pub vault: Arc<Vault>,
+    pub auth: Auth,
+    pub secrets: SecretStore,
+    pub membership: NodeRegistry,
+    pub artifacts: ArtifactStore,
+    pub approvals: Approvals,
+    pub catalogs: CatalogCache,
+    pub agents: Arc<AgentPool>,
+    pub runs: RunManager,
+    pub rounds: Arc<RoundMetrics>,
+    pub telemetry: Arc<Telemetry>,
+    /// The lowercase host names that the dashboard accepts.
+    pub hosts: Arc<[String]>,
+    leader: Arc<Mutex<LeaderChannels>>,
+}
+
+/// Channels for forwarding to the leader. Each caller has its own, because the leader closes
+/// abusive connections.
+#[derive(Default)]
+pub(crate) struct LeaderChannels {
+    /// The leader's address, and since when this server has its certificate.
+    made_for: Option<(String, SystemTime)>,
+    /// By account and agent.
+    channels: BTreeMap<(String, Option<String>), Channel>,
+}
+
+/// How many connections to the leader stay open without a call.
+const MAX_CHANNELS: usize = 2000;
+
+impl Cluster {
+    /// Wires the layers together, from the bottom up.
+    pub(crate) fn new(
+        barn: Barn,
+        identity: Arc<NodeIdentity>,
+        authority: Arc<CertificateAuthority>,
+        vault: Vault,
+        address: &str,
+        options: &ServerOptions,
+    ) -> io::Result<Self> {
+        let vault = Arc::new(vault);
+        let signer = TokenSigner::new(&vault, options.issuer.clone())?;
+        let auth = Auth::new(
+            barn.clone(),
+            Arc::clone(&identity),
+            signer,
+            without_proposals,
+        );
+        let secrets = SecretStore::new(barn.clone(), Arc::clone(&vault));
+        let membership = NodeRegistry::new(barn.clone(), authority, Arc::clone(&vault));
+
+        let artifacts = ArtifactStore::new(
+            barn.clone(),
+            Arc::clone(&vault),
+            auth.clone(),
+            options.engine,
+        );
+        let approvals = Approvals::new(barn.clone(), auth.clone());
+        let catalogs = CatalogCache::new(barn.clone(), artifacts.clone());
+
+        let agents = Arc::new(AgentPool::default());
+        let runs = RunManager {
+            barn: barn.clone(),
+            vault: Arc::clone(&vault),
+            agents: Arc::clone(&agents),
+            catalogs: catalogs.clone(),
+            telemetry: Arc::clone(&options.telemetry),
+        };
+
+        Ok(Self {
+            barn,
+            identity,
+            vault,
+            auth,
+            secrets,
+            membership,
+            artifacts,
+            approvals,
+            catalogs,
+            agents,
+            runs,
+            rounds: Arc::default(),
+            telemetry: Arc::clone(&options.telemetry),
+            hosts: dashboard::hosts(address, &options.dashboard_hosts),
+            leader: Arc::default(),
+        })
+    }
+
+    /// Starts the background loops. Each one writes only while this server is the leader.
+    pub(crate) fn spawn_control_loops(&self, autoscaling: Option<AutoscalerConfig>) {
+        tokio::spawn(controller::run(Controller {
+            barn: self.barn.clone(),
+            name: self.identity.name().to_owned(),
+            vault: Arc::clone(&self.vault),
+            auth: self.auth.clone(),
+            secrets: self.secrets.clone(),
+            membership: self.membership.clone(),
+            artifacts: self.artifacts.clone(),
+            agents: Arc::clone(&self.agents),
+            runs: self.runs.clone(),
+            rounds: Arc::clone(&self.rounds),
+            telemetry: Arc::clone(&self.telemetry),
+        }));
+        tokio::spawn(schedules::run(self.runs.clone()));
+        tokio::spawn(cache::keep_warm(self.catalogs.clone()));
+
+        if let Some(config) = autoscaling {
+            let fleet = Fleet {
+                barn: self.barn.clone(),
+                membership: self.membership.clone(),
+                agents: Arc::clone(&self.agents),
+            };
+            tokio::spawn(autoscaler::run(fleet, config));
+        }
+    }
+
+    /// The connection to the leader at this address.
+    pub(crate) fn leader_channel(&self, address: &str, caller: &Caller) -> Result<Channel, Status> {
+        let mut known = runi_model::lock(&self.leader);
+        let made_for = Some((address.to_owned(), self.identity.since()));
+        if known.made_for != made_for || known.channels.len() > MAX_CHANNELS {
+            *known = LeaderChannels {
+                made_for,
+                channels: BTreeMap::new(),
+            };
+        }
+        Ok(
+            match known
+                .channels
+                .entry((caller.name.clone(), caller.agent.clone()))
+            {
+                Entry::Occupied(channel) => channel.get().clone(),
+                Entry::Vacant(place) => place
+                    .insert(
+                        self.identity
+                            .channel(address)
+                            .map_err(|error| Status::internal(error.to_string()))?,
+                    )
+                    .clone(),
+            },
+        )
+    }
+}

@@ -1,0 +1,548 @@
+//! Collects what the cluster has recorded, as tables for auditors. Each table says what it does not
+//! show.
+
+use super::cluster::Cluster;
+use crate::auth::rbac::{HERDS, StoredHerd};
+use crate::deploy::approvals::VERBS;
+use crate::deploy::deployment::{DEPLOYMENTS, Deployment, FetchedCommit, release_table};
+use crate::scheduling::gc::{KEPT_RELEASES, KEPT_RUNS};
+use crate::scheduling::jobs::{ERASURE_VERBS, REPLAY_VERBS};
+use crate::store::BarnError;
+use crate::store::runs::{RUNS, has_ended};
+use crate::store::table::TableRow;
+use crate::util::{blocking, now};
+use prost_types::Timestamp;
+use runi_api::v1::{AuditRecord, Evidence, Exhibit, ExhibitRow};
+use runi_lang::privacy::{Exposure, FieldOutput, PrivacyReport};
+use runi_model::record::RunRecord;
+use runi_model::scalar::Date;
+use runi_sbom::Compiled;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::SystemTime;
+use tonic::Status;
+
+/// How many records of the audit log fit into a response.
+const MAX_RECORDS: usize = 20_000;
+const ONLY_NOW: &str =
+    "This is the state at the time of the export. The audit log has the changes during the period.";
+
+/// The scope of an evidence export.
+#[derive(Clone)]
+pub(crate) struct EvidenceQuery {
+    pub period: Range<SystemTime>,
+    /// `None` for the whole cluster.
+    pub herd: Option<String>,
+    pub personal_data: bool,
+}
+
+impl EvidenceQuery {
+    fn covers(&self, herd: &str) -> bool {
+        self.herd.as_ref().is_none_or(|wanted| wanted == herd)
+    }
+}
+
+fn exhibit(topic: &str, title: &str, columns: &[&str], gap: &str) -> Exhibit {
+    let columns = columns.iter().map(|column| (*column).to_owned()).collect();
+    Exhibit {
+        topic: topic.to_owned(),
+        title: title.to_owned(),
+        columns,
+        rows: Vec::new(),
+        gaps: vec![gap.to_owned()],
+    }
+}
+
+/// A name must not look like another row.
+fn add(exhibit: &mut Exhibit, cells: &[&str]) {
+    exhibit.rows.push(ExhibitRow {
+        cells: cells
+            .iter()
+            .map(|cell| cell.replace(char::is_control, " "))
+            .collect(),
+    });
+}
+
+fn time(time: impl Into<Timestamp>) -> String {
+    Timestamp {
+        nanos: 0,
+        ..time.into()
+    }
+    .to_string()
+}
+
+fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    items
+        .into_iter()
+        .map(|item| item.to_string())
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+pub(crate) async fn gather_evidence(
+    cluster: &Cluster,
+    question: EvidenceQuery,
+    by: &str,
+) -> Result<Evidence, Status> {
+    let mut deployments = DEPLOYMENTS.values(&cluster.barn)?;
+    deployments.retain(|deployment| {
+        question.herd.is_none()
+            || deployment
+                .scenarios
+                .values()
+                .any(|one| question.covers(&one.herd))
+    });
+    let personal = if question.personal_data {
+        Some(personal_data(cluster, &question, &deployments).await?)
+    } else {
+        None
+    };
+    let (cluster, collected_by) = (cluster.clone(), by.to_owned());
+    // The whole audit log is verified, which takes long.
+    let collect = move || -> Result<Evidence, BarnError> {
+        let report = cluster.auth.audit_report(
+            question.herd.as_deref(),
+            MAX_RECORDS,
+            Some(&question.period),
+        )?;
+        let mut exhibits = Vec::from(access_exhibits(&cluster, &question)?);
+        exhibits.extend(release_exhibits(&cluster, &question, &deployments)?);
+        exhibits.push(quality_exhibit(&cluster, &question)?);
+        exhibits.extend(personal);
+        exhibits.extend(audit(&report.records));
+        Ok(Evidence {
+            exhibits,
+            collected: now(),
+            collected_by,
+            audit_hash: report.last_hash,
+            damaged: report.damaged,
+        })
+    };
+    blocking(move || collect().map_err(Status::from)).await
+}
+
+fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhibit; 3], BarnError> {
+    let mut accounts = exhibit(
+        "accounts",
+        "Accounts",
+        &["account", "groups", "administrator", "provider", "blocked"],
+        ONLY_NOW,
+    );
+    accounts.gaps.push("People of an identity provider appear after their first login, with the groups of their last one.".to_owned());
+    if question.herd.is_some() {
+        accounts.gaps = vec![
+            "Accounts belong to the whole cluster, so only an export without `--herd` has them."
+                .to_owned(),
+        ];
+    } else {
+        let word = |flag: bool| if flag { "yes" } else { "no" };
+        for account in cluster.auth.accounts()? {
+            add(
+                &mut accounts,
+                &[
+                    &account.name,
+                    &joined(&account.groups),
+                    word(account.admin),
+                    &account.provider,
+                    word(account.blocked),
+                ],
+            );
+        }
+    }
+    let mut roles = exhibit(
+        "roles",
+        "Roles",
+        &["herd", "role", "members", "permissions"],
+        ONLY_NOW,
+    );
+    roles
+        .gaps
+        .push("Administrators have all permissions without a role.".to_owned());
+    let mut rules = exhibit(
+        "rules",
+        "Approvals that herds demand",
+        &["herd", "workspace", "approvals"],
+        ONLY_NOW,
+    );
+    for StoredHerd { workspace, herd } in HERDS.values(&cluster.barn)? {
+        if question.covers(&herd.name) {
+            add(
+                &mut rules,
+                &[&herd.name, &workspace, &herd.approvals.to_string()],
+            );
+            herd.roles.iter().for_each(|(name, role)| {
+                add(
+                    &mut roles,
+                    &[&herd.name, name, &joined(&role.members), &joined(&role.can)],
+                )
+            });
+        }
+    }
+    Ok([accounts, roles, rules])
+}
+
+fn release_exhibits(
+    cluster: &Cluster,
+    question: &EvidenceQuery,
+    deployments: &[Deployment],
+) -> Result<[Exhibit; 2], BarnError> {
+    let columns = [
+        "time",
+        "workspace",
+        "environment",
+        "artifact",
+        "commit",
+        "applied by",
+        "approved by",
+    ];
+    let mut releases = exhibit(
+        "releases",
+        "Releases",
+        &columns,
+        "Runi does not see reviews in the repository, or runs outside of the cluster.",
+    );
+    releases
+            .gaps
+            .push("A commit that is marked as claimed is what the builder of the artifact says. The cluster has not seen it.".to_owned());
+    let gap = "The signer of an artifact vouches for its tests. The cluster runs them itself only for the branches that it follows.";
+    let mut tests = exhibit(
+        "tests",
+        "Tests of released artifacts",
+        &["artifact", "tests", "signature", "provenance"],
+        gap,
+    );
+    if question.herd.is_some() {
+        releases.gaps.push(
+            "These are all releases of the workspaces in which the herd has scenarios now."
+                .to_owned(),
+        );
+    }
+    let mut artifacts = BTreeMap::new();
+    for Deployment {
+        workspace,
+        environment,
+        ..
+    } in deployments
+    {
+        let kept = release_table(workspace, environment).values(&cluster.barn)?;
+        if let Some(first) = kept
+            .first()
+            .filter(|first| kept.len() >= KEPT_RELEASES && first.time > question.period.start)
+        {
+            let since = time(first.time);
+            releases.gaps.push(format!("Releases of `{workspace}` in `{environment}` before {since} are only in the audit log."));
+        }
+        for release in kept
+            .iter()
+            .filter(|release| question.period.contains(&release.time))
+        {
+            let stored = cluster.artifacts.find(&release.artifact)?;
+            let claimed = stored
+                .as_ref()
+                .map(|stored| &stored.commit)
+                .filter(|commit| !commit.is_empty());
+            let (commit, by) = match &release.fetched {
+                Some(FetchedCommit { url, commit }) => (
+                    format!("{commit} of {url}"),
+                    format!("the branch, as {}", release.by),
+                ),
+                None => (
+                    claimed
+                        .map(|commit| format!("claimed: {commit}"))
+                        .unwrap_or_default(),
+                    release.by.clone(),
+                ),
+            };
+            let approvers = release
+                .approved_by
+                .iter()
+                .filter(|(herd, _)| question.covers(herd));
+            let approvers = joined(
+                approvers.map(|(herd, names)| format!("{} for {herd}", names.join(" and "))),
+            );
+            add(
+                &mut releases,
+                &[
+                    &time(release.time),
+                    workspace,
+                    environment,
+                    &release.artifact,
+                    &commit,
+                    &by,
+                    &approvers,
+                ],
+            );
+            artifacts.insert(
+                release.artifact.clone(),
+                stored.map(|stored| stored.checks).unwrap_or_default(),
+            );
+        }
+    }
+    for (digest, checks) in &artifacts {
+        let check = |name: &str| checks.get(name).map_or("not recorded", String::as_str);
+        add(
+            &mut tests,
+            &[
+                digest,
+                check("tests"),
+                check("signature"),
+                check("provenance"),
+            ],
+        );
+    }
+    Ok([releases, tests])
+}
+
+/// How often each check of each scenario has held.
+fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibit, BarnError> {
+    let columns = [
+        "workspace",
+        "environment",
+        "scenario",
+        "check",
+        "held",
+        "failed",
+        "last failed run",
+    ];
+    let mut quality = exhibit(
+        "quality",
+        "Quality verdicts of runs",
+        &columns,
+        "Only what contracts and scenarios declare is checked.",
+    );
+    let mut counts: BTreeMap<[String; 4], (u64, u64, String)> = BTreeMap::new();
+    let (entries, mut without_record) = (RUNS.rows(&cluster.barn)?, 0);
+    for (number, run) in entries.iter().map(TableRow::decode).enumerate() {
+        let run = run?;
+        let ended = run.ended.and_then(|ended| SystemTime::try_from(ended).ok());
+        if let Some(ended) = ended
+            .filter(|ended| number + KEPT_RUNS == entries.len() && *ended > question.period.start)
+        {
+            quality.gaps.push(format!(
+                "The cluster keeps {KEPT_RUNS} runs, so those before {} are missing.",
+                time(ended)
+            ));
+        }
+        if !has_ended(&run)
+            || run.attempt == 0
+            || run.job().is_some()
+            || !question.covers(&run.herd)
+            || !ended.is_some_and(|ended| question.period.contains(&ended))
+        {
+            continue;
+        }
+        let verdicts = serde_json::from_str::<RunRecord>(&run.record).map(|record| record.verdicts);
+        without_record += u64::from(verdicts.is_err());
+        let verdicts = verdicts.into_iter().flatten().map(|verdict| {
+            (
+                format!("{}: {}", verdict.kind, verdict.title),
+                verdict.holds,
+            )
+        });
+        for (check, holds) in verdicts.chain([(
+            "the run succeeds".to_owned(),
+            run.state() == runi_api::v1::run::State::Succeeded,
+        )]) {
+            let count = counts
+                .entry([
+                    run.workspace.clone(),
+                    run.environment.clone(),
+                    run.scenario.clone(),
+                    check,
+                ])
+                .or_default();
+            *count = if holds {
+                (count.0 + 1, count.1, count.2.clone())
+            } else {
+                (count.0, count.1 + 1, run.id.clone())
+            };
+        }
+    }
+    if without_record > 0 {
+        quality.gaps.push(format!(
+            "Runs that have left no record of their checks: {without_record}."
+        ));
+    }
+    for ([workspace, environment, scenario, check], (held, failed, last)) in &counts {
+        add(
+            &mut quality,
+            &[
+                workspace,
+                environment,
+                scenario,
+                check,
+                &held.to_string(),
+                &failed.to_string(),
+                last,
+            ],
+        );
+    }
+    Ok(quality)
+}
+
+/// Where the sensitive fields of the applied workspaces go.
+async fn personal_data(
+    cluster: &Cluster,
+    question: &EvidenceQuery,
+    deployments: &[Deployment],
+) -> Result<Exhibit, Status> {
+    let columns = [
+        "workspace",
+        "environment",
+        "field",
+        "labels",
+        "scenario",
+        "output",
+        "shows",
+    ];
+    let gap = "Runi knows only the fields that contracts label, in the versions that run now and without overrides.";
+    let mut personal = exhibit("personal-data", "Personal fields", &columns, gap);
+    personal.gaps.push(
+        "`runi privacy` in each workspace has the purposes, the recipients and the retention."
+            .to_owned(),
+    );
+    for deployment in deployments {
+        let Deployment {
+            workspace,
+            environment,
+            scenarios,
+            ..
+        } = deployment;
+        let (artifact, _directory) = cluster.artifacts.open(&deployment.artifact).await?;
+        let (name, engine, today) = (
+            environment.clone(),
+            cluster.artifacts.engine,
+            Date::from_unix(chrono::Utc::now().timestamp()),
+        );
+        let compile = move || {
+            let compiled = Compiled::of(&artifact, &name, Vec::new(), &engine).ok();
+            Ok(compiled.map(|compiled| {
+                PrivacyReport::new(
+                    &compiled.workspace,
+                    &compiled.pipelines,
+                    &compiled.report,
+                    today,
+                )
+                .fields
+            }))
+        };
+        let Some(fields) = blocking(compile).await? else {
+            personal
+                    .gaps
+                    .push(format!("This version of Runi cannot compile `{workspace}` in `{environment}`, so its fields are missing."));
+            continue;
+        };
+        for field in fields {
+            let labels = joined(&field.labels);
+            for scenario in field.scenarios.iter().filter(|name| {
+                scenarios
+                    .get(*name)
+                    .is_some_and(|one| question.covers(&one.herd))
+            }) {
+                let outputs = field
+                    .outputs
+                    .iter()
+                    .filter(|output| output.scenario == *scenario);
+                let mut outputs: Vec<_> = outputs
+                    .map(|output| {
+                        (
+                            format!("{} ({})", output.output, output.column),
+                            shows(output),
+                        )
+                    })
+                    .collect();
+                if outputs.is_empty() {
+                    outputs.push(("none".to_owned(), "nothing".to_owned()));
+                }
+                for (output, shows) in outputs {
+                    add(
+                        &mut personal,
+                        &[
+                            workspace,
+                            environment,
+                            &field.field,
+                            &labels,
+                            scenario,
+                            &output,
+                            &shows,
+                        ],
+                    );
+                }
+            }
+        }
+    }
+    Ok(personal)
+}
+
+fn shows(output: &FieldOutput) -> String {
+    match &output.exposure {
+        Exposure::Masked { mask } => format!("the mask `{}`", mask.name()),
+        Exposure::Readable { .. } => "the value".to_owned(),
+        Exposure::Released(_) => "what a step has released".to_owned(),
+        Exposure::Presence => "whether it has a value".to_owned(),
+        Exposure::Quarantine { raw: true } => "the value in invalid rows".to_owned(),
+        Exposure::Quarantine { raw: false } => "`***` in invalid rows".to_owned(),
+    }
+}
+
+/// Divides the records into those about approvals, rejections and all others. Erasures and replays
+/// are among the others, and have exhibits, too.
+fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
+    let columns = ["time", "who", "action", "reason"];
+    let mut approvals = exhibit(
+        "approvals",
+        "Proposals and approvals",
+        &columns[..3],
+        "Runi knows accounts, but not who uses them.",
+    );
+    let gap = "Calls without a valid token are not recorded, and only 100 refusals of an account in a minute.";
+    let mut refusals = exhibit("refusals", "Refused calls", &columns, gap);
+    let gap = "Calls that only read are not recorded. The hash proves something only if you compare it with one that you keep elsewhere.";
+    let mut others = exhibit(
+        "audit",
+        "Other records of the audit log",
+        &columns[..3],
+        gap,
+    );
+    let gap =
+        "Only those with `--cluster` are recorded. One without an end has not ended in the period.";
+    let (mut erasures, mut replays) = (
+        exhibit("erasures", "Erasures", &columns[..3], gap),
+        exhibit("replays", "Replays", &columns[..3], gap),
+    );
+    erasures.gaps.push(
+        "No record names the person. Keep the id of the erasure with the request, and its report with what was not searched.".to_owned(),
+    );
+    for AuditRecord {
+        time: when,
+        who,
+        action,
+        refused,
+    } in records
+    {
+        let when = time(when.unwrap_or_default());
+        for (exhibit, verbs) in [(&mut erasures, ERASURE_VERBS), (&mut replays, REPLAY_VERBS)] {
+            if verbs.iter().any(|verb| action.starts_with(verb)) {
+                add(exhibit, &[&when, who, action]);
+            }
+        }
+        match refused.is_empty() {
+            false => add(&mut refusals, &[&when, who, action, refused]),
+            true if VERBS.iter().any(|verb| action.starts_with(verb)) => {
+                add(&mut approvals, &[&when, who, action])
+            }
+            true => add(&mut others, &[&when, who, action]),
+        }
+    }
+    let mut exhibits = [approvals, refusals, others, erasures, replays];
+    if let Some(first) = records.first().filter(|_| records.len() == MAX_RECORDS) {
+        let since = time(first.time.unwrap_or_default());
+        let gap = format!(
+            "An export has {MAX_RECORDS} records, so those before {since} are missing. Export a shorter period for them."
+        );
+        exhibits
+            .iter_mut()
+            .for_each(|exhibit| exhibit.gaps.push(gap.clone()));
+    }
+    exhibits
+}

@@ -1,0 +1,376 @@
+//! One sync of a branch: fetch, build, plan, apply.
+
+use super::{BranchSyncer, short};
+use crate::auth::caller::Caller;
+use crate::deploy::deployment::{FetchedCommit, deployment_key};
+use crate::deploy::git::{GitError, GitRemote, repository_key};
+use crate::server::api::apply::{ApplyContext, ApplyOutcome, STALE_PLAN, apply_as};
+use crate::server::api::plans::make_plan;
+use crate::store::Transaction;
+use crate::store::table::{Key, Protobuf};
+use bytes::Bytes;
+use prost::Message;
+use runi_api::v1::action::Kind;
+use runi_api::v1::progress::State;
+use runi_api::v1::{Action, MakePlanRequest, Progress, Repository};
+use std::path::Path;
+use tonic::{Code, Request, Status};
+
+/// The maximum length of a reason, in characters.
+const MAX_REASON: usize = 4096;
+
+fn set(progress: &mut Progress, state: State, reason: &str) {
+    progress.set_state(state);
+    progress.reason = reason
+        .chars()
+        .filter(|c| *c == '\n' || !c.is_control())
+        .take(MAX_REASON)
+        .collect();
+}
+
+/// The command that requests another sync.
+fn sync_command(repository: &Repository) -> String {
+    format!(
+        "runi cluster gitops sync --workspace '{}' --env {}",
+        repository.workspace, repository.environment
+    )
+}
+
+fn diverge(repository: &Repository, progress: &mut Progress) {
+    let reason = format!(
+        "somebody has applied another version; the next commit replaces it, or `{}`",
+        sync_command(repository)
+    );
+    set(progress, State::Diverged, &reason);
+}
+
+/// Whether a retry could succeed.
+fn is_transient(error: &Status) -> bool {
+    matches!(error.code(), Code::Unavailable | Code::Aborted) || error.message() == STALE_PLAN
+}
+
+impl BranchSyncer {
+    /// An error means that the cluster was busy with something else, and nothing is stored.
+    pub(super) async fn sync(&self, key: &Key<Repository, Protobuf>) -> Result<(), Status> {
+        let barn = &self.cluster.barn;
+        barn.catch_up().await?;
+        let Some((repository, _)) = key.get(barn)? else {
+            return Ok(());
+        };
+        let mut progress = repository.progress.clone().unwrap_or_default();
+        match self.advance(&repository, &mut progress).await {
+            Ok(()) => {}
+            Err(error) if is_transient(&error) => return Err(error),
+            Err(error) => set(&mut progress, State::Failed, error.message()),
+        }
+        // Most syncs find nothing new, and an applied plan stores its own progress.
+        while repository.progress.as_ref() != Some(&progress)
+            && let Some(transaction) = self.report(&repository, &progress)?
+            && !barn.commit(transaction).await?.committed
+        {}
+        Ok(())
+    }
+
+    /// Stores progress. `None` if the repository was removed since it was read, or if other
+    /// progress was stored, such as by another leader.
+    fn report(
+        &self,
+        read: &Repository,
+        progress: &Progress,
+    ) -> Result<Option<Transaction>, Status> {
+        let key = repository_key(&read.workspace, &read.environment);
+        let found = key.get(&self.cluster.barn)?;
+        let Some((mut now, revision)) =
+            found.filter(|(now, _)| now.id == read.id && now.progress == read.progress)
+        else {
+            return Ok(None);
+        };
+        // The branch could come back to this commit, and must then be held again.
+        for allowed in [&mut now.force, &mut now.remove] {
+            if *allowed != progress.head || progress.state() == State::Applied {
+                allowed.clear();
+            }
+        }
+        now.progress = Some(progress.clone());
+        Ok(Some(
+            Transaction::default()
+                .require(&key, revision)
+                .put(&key, &now),
+        ))
+    }
+
+    async fn advance(
+        &self,
+        repository: &Repository,
+        progress: &mut Progress,
+    ) -> Result<(), Status> {
+        let cluster = &self.cluster;
+        let is_asked =
+            std::mem::replace(&mut progress.answered, repository.requests) < repository.requests;
+        runi_state::create_private_directory(&self.directory)?;
+        let directory = tempfile::tempdir_in(&self.directory)?;
+        let secret = repository
+            .secret
+            .split_once('/')
+            .map(|(herd, name)| cluster.secrets.value(herd, name))
+            .transpose()?;
+        let remote = GitRemote::new(
+            repository,
+            directory.path(),
+            secret.iter().flatten().next().map(|value| value.as_slice()),
+        );
+        let head = match secret {
+            Some(None) => Err(GitError::SecretRemoved),
+            _ => remote.head().await,
+        };
+        let Some(head) = reached(head, progress) else {
+            return Ok(());
+        };
+        let running = self.running(repository)?;
+        if head == progress.head && !is_asked && progress.state() != State::Waiting {
+            // A rollback has to last until someone has corrected the branch.
+            if progress.state() == State::Applied && running != progress.deployed {
+                diverge(repository, progress);
+            }
+            return Ok(());
+        }
+        if head != progress.head
+            || running != progress.deployed
+            || cluster.artifacts.find(&progress.artifact)?.is_none()
+        {
+            let fetched = remote.fetch().await;
+            // Remember the commit, or every sync would download it again.
+            if let Err(error @ GitError::TooLarge) = &fetched {
+                (progress.head, progress.artifact) = (head, String::new());
+                return Err(Status::failed_precondition(error.to_string()));
+            }
+            let Some(head) = reached(fetched, progress) else {
+                return Ok(());
+            };
+            (progress.head, progress.artifact, progress.deployed) =
+                (head.clone(), String::new(), running);
+            let follows =
+                !progress.applied.is_empty() && remote.contains(&head, &progress.applied).await;
+            if !follows && !progress.applied.is_empty() && repository.force != head {
+                let (applied, next) = (
+                    short(&progress.applied),
+                    format!("{} --force {}", sync_command(repository), short(&head)),
+                );
+                let reason = format!(
+                    "the branch does not contain {applied} any more, which was applied; if this is right, use `{next}`"
+                );
+                set(progress, State::Rewritten, &reason);
+                return Ok(());
+            }
+            // After a rollback, the commits up to `applied` are new again.
+            let since = cluster
+                .artifacts
+                .find(&progress.deployed)?
+                .map(|stored| stored.commit)
+                .unwrap_or_default();
+            progress.authors = remote
+                .authors(&head, &since)
+                .await
+                .map_err(|error| Status::internal(error.to_string()))?;
+            match self.build(repository, progress, directory.path()).await {
+                Ok(artifact) => progress.artifact = artifact,
+                Err(error) => return self.interrupted(repository, progress, error),
+            }
+        }
+        self.apply(repository, progress)
+            .await
+            .or_else(|error| self.interrupted(repository, progress, error))
+    }
+
+    /// Propagates an error, unless there was a concurrent rollback, which a retry would undo.
+    fn interrupted(
+        &self,
+        repository: &Repository,
+        progress: &mut Progress,
+        error: Status,
+    ) -> Result<(), Status> {
+        if !is_transient(&error) || self.running(repository)? == progress.deployed {
+            return Err(error);
+        }
+        diverge(repository, progress);
+        Ok(())
+    }
+
+    /// The digest of the artifact that runs. Empty if there is none.
+    fn running(&self, repository: &Repository) -> Result<String, Status> {
+        let key = deployment_key(&repository.workspace, &repository.environment);
+        Ok(key
+            .get(&self.cluster.barn)?
+            .map(|(deployment, _)| deployment.artifact)
+            .unwrap_or_default())
+    }
+
+    /// What the account of a repository may do at the moment.
+    fn account(&self, repository: &Repository) -> Result<Caller, Status> {
+        let message = format!(
+            "the account `{}` was removed; add the repository again with `--as ACCOUNT`",
+            repository.account
+        );
+        self.cluster
+            .auth
+            .caller(&repository.account)?
+            .ok_or_else(|| Status::permission_denied(message))
+    }
+
+    /// Builds, tests and stores the artifact of the newest commit, and returns its digest.
+    async fn build(
+        &self,
+        repository: &Repository,
+        progress: &Progress,
+        directory: &Path,
+    ) -> Result<String, Status> {
+        let Repository {
+            url,
+            workspace,
+            environment,
+            ..
+        } = repository;
+        let account = self.account(repository)?;
+        let mut arguments = vec![
+            "cluster".to_owned(),
+            "gitops".to_owned(),
+            "build".to_owned(),
+            progress.head.clone(),
+            format!("--url={url}"),
+        ];
+        arguments.extend([
+            format!("--path={}", repository.directory),
+            format!("--workspace={workspace}"),
+            format!("--env={environment}"),
+        ]);
+        for (name, digest) in [
+            ("running", &progress.deployed),
+            ("accepted", &progress.accepted),
+        ] {
+            if let Some(archive) = self.cluster.artifacts.archive(digest)? {
+                tokio::fs::write(directory.join(format!("{name}.tar")), archive).await?;
+                arguments.push(format!("--{name}={name}.tar"));
+            }
+        }
+        let build = self.build.lock().await;
+        let output = Bytes::from(
+            build(directory.to_owned(), arguments)
+                .await
+                .map_err(|error| Status::failed_precondition(error.to_string()))?,
+        );
+        drop(build);
+        // The first line is the key that the slice has made for itself. It counts for this one
+        // artifact.
+        let end = output
+            .iter()
+            .position(|byte| *byte == b'\n')
+            .ok_or_else(|| Status::internal("the build has printed no artifact"))?;
+        let key = String::from_utf8_lossy(&output.slice(..end)).into_owned();
+        Ok(self
+            .cluster
+            .artifacts
+            .store(output.slice(end + 1..), &account.name, Some(key))
+            .await?
+            .digest)
+    }
+
+    async fn apply(&self, repository: &Repository, progress: &mut Progress) -> Result<(), Status> {
+        let account = self.account(repository)?;
+        // Keep drift, or every sync would rerun a failing scenario.
+        let (artifact, environment) = (progress.artifact.clone(), repository.environment.clone());
+        let mut request = Request::new(MakePlanRequest {
+            artifact,
+            environment,
+            keep_drift: true,
+        });
+        request.extensions_mut().insert(account.clone());
+        let plan = make_plan(&self.cluster, request).await?.into_inner();
+        // The slice checked this too, but it has run untrusted tests.
+        if plan.workspace != repository.workspace {
+            return Err(Status::permission_denied(format!(
+                "the artifact is not that of `{}`",
+                repository.workspace
+            )));
+        }
+        // A rollback during the build has to last, and the slice has compared the commit with
+        // another version.
+        let running = self.running(repository)?;
+        if running != progress.deployed && !plan.actions.is_empty() {
+            diverge(repository, progress);
+            return Ok(());
+        }
+        let name = |action: &Action| {
+            if action.scenario.is_empty() {
+                format!("the herd `{}`", action.herd)
+            } else {
+                format!("`{}`", action.scenario)
+            }
+        };
+        let removed: Vec<String> = plan
+            .actions
+            .iter()
+            .filter(|action| action.kind() == Kind::Remove)
+            .map(name)
+            .collect();
+        if !removed.is_empty() && repository.remove != progress.head {
+            let next = format!(
+                "{} --remove {}",
+                sync_command(repository),
+                short(&progress.head)
+            );
+            set(
+                progress,
+                State::Removes,
+                &format!(
+                    "if this is right, use `{next}`: the commit removes {}",
+                    removed.join(", ")
+                ),
+            );
+            return Ok(());
+        }
+        let (head, accepted) = (progress.head.clone(), plan.artifact.clone());
+        let mut applied = Progress {
+            applied: head,
+            accepted,
+            deployed: running,
+            authors: Vec::new(),
+            ..progress.clone()
+        };
+        set(&mut applied, State::Applied, "");
+        if !plan.actions.is_empty() {
+            applied.deployed.clone_from(&plan.artifact);
+            // The progress is committed with the plan, so no leader applies the commit twice.
+            let transaction = self
+                .report(repository, &applied)?
+                .ok_or_else(|| Status::aborted("the repository has changed"))?;
+            let fetched = Some(FetchedCommit {
+                url: repository.url.clone(),
+                commit: progress.head.clone(),
+            });
+            let origin = ApplyContext {
+                transaction,
+                authors: progress.authors.clone(),
+                fetched,
+                ..ApplyContext::default()
+            };
+            if let ApplyOutcome::Waiting(reason) =
+                apply_as(&self.cluster, &account, plan, None, origin).await?
+            {
+                set(progress, State::Waiting, &reason);
+                return Ok(());
+            }
+        }
+        *progress = applied;
+        Ok(())
+    }
+}
+
+/// Notes whether the remote has answered. What is known about the last commit stays.
+fn reached(response: Result<String, GitError>, progress: &mut Progress) -> Option<String> {
+    progress.unreachable = response
+        .as_ref()
+        .err()
+        .map(GitError::to_string)
+        .unwrap_or_default();
+    response.ok()
+}

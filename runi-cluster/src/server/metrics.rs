@@ -1,0 +1,316 @@
+//! The Prometheus endpoint. Each server responds locally, with series for the herds in which the
+//! caller has `read:metrics`.
+//!
+//! The series of herds come from the state, so all servers have the same ones, and they continue
+//! after a restart or an election.
+
+use super::cluster::Cluster;
+use crate::auth::caller::Caller;
+use crate::auth::rbac::{decide, declared_herds};
+use crate::catalog::budgets::budgets;
+use crate::deploy::deployment::{DEPLOYMENTS, Deployment};
+use crate::scheduling::schedules;
+use crate::scheduling::streams::StreamService;
+use crate::scheduling::usage::{TOTALS, deployed_scenarios};
+use crate::store::keys::scenario_key;
+use crate::store::runs::{active_runs, reserved};
+use crate::store::{Barn, BarnError};
+use crate::util::seconds_now;
+use runi_api::v1::Run;
+use runi_api::v1::run::State;
+use runi_lang::workspace::Permission;
+use runi_telemetry::metrics::{Metric, Metrics};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Instant, SystemTime};
+
+pub(crate) const PATH: &str = "/metrics";
+
+const INFO: Metric = Metric(
+    "runi_server_info",
+    "The name and the version of this server.",
+);
+const LEADS: Metric = Metric("runi_server_leads", "Whether this server leads a majority.");
+const DISK_FULL: Metric = Metric(
+    "runi_server_disk_full",
+    "Whether this server stores no changes, because its disk is full.",
+);
+const CHANGES: Metric = Metric(
+    "runi_state_changes_total",
+    "Changes of the state that this server has applied.",
+);
+const ROUNDS: Metric = Metric(
+    "runi_scheduler_rounds_total",
+    "Rounds of the scheduler on this server.",
+);
+const ROUND_SECONDS: Metric = Metric(
+    "runi_scheduler_seconds_total",
+    "How long these rounds took.",
+);
+const MESSAGES: Metric = Metric(
+    "runi_telemetry_messages_total",
+    "Messages that this server has sent to receivers, or has dropped.",
+);
+const SERVERS: Metric = Metric("runi_servers", "Servers, as the leader sees them.");
+const AGENTS: Metric = Metric(
+    "runi_agents",
+    "Nodes that can run scenarios, as the leader sees them.",
+);
+const CORES: Metric = Metric(
+    "runi_capacity_cores",
+    "The cores of all connected agents that are not drained.",
+);
+const MEMORY: Metric = Metric(
+    "runi_capacity_memory_bytes",
+    "The memory of all connected agents that are not drained.",
+);
+const ACTIVE: Metric = Metric("runi_active_runs", "Runs that have not ended.");
+const WAIT: Metric = Metric(
+    "runi_longest_wait_seconds",
+    "The age of the oldest run that waits.",
+);
+const LATE: Metric = Metric(
+    "runi_schedule_late_seconds",
+    "For how long a success of a scenario with a schedule is overdue.",
+);
+const FOLLOWING: Metric = Metric(
+    "runi_stream_following",
+    "Whether a stream follows its sources. A paused one has no series.",
+);
+const RESERVED_CORES: Metric = Metric(
+    "runi_reserved_cores",
+    "The cores that running slices may use.",
+);
+const RESERVED_MEMORY: Metric = Metric(
+    "runi_reserved_memory_bytes",
+    "The memory that running slices may use.",
+);
+const BUDGET: Metric = Metric(
+    "runi_budget_used_ratio",
+    "What a herd has spent in this month, as a share of `warn` or `stop` of its budget.",
+);
+
+pub(crate) fn scrape(cluster: &Cluster, caller: &Caller) -> Result<String, BarnError> {
+    let mut metrics = Metrics::default();
+    of_server(cluster, &mut metrics)?;
+    let (servers, leads) = (cluster.barn.servers(), cluster.barn.is_leader());
+    if leads {
+        of_nodes(cluster, &mut metrics)?;
+    }
+    // Without a leader or with a full disk, its snapshot may be old, and so may be the roles of the
+    // caller.
+    if leads
+        || (servers.leader.is_some_and(|leader| leader != servers.own)
+            && !cluster.barn.is_stale_replica())
+    {
+        of_herds(&cluster.barn, caller, &mut metrics)?;
+    }
+    Ok(metrics.to_string())
+}
+
+fn of_server(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
+    metrics.add(
+        INFO,
+        &[
+            ("server", cluster.identity.name()),
+            ("version", env!("CARGO_PKG_VERSION")),
+        ],
+        1.0,
+    );
+    metrics.add(LEADS, &[], f64::from(cluster.barn.is_leader()));
+    metrics.add(DISK_FULL, &[], f64::from(*cluster.barn.is_full().borrow()));
+    metrics.add(CHANGES, &[], cluster.barn.revision()? as f64);
+    metrics.add(ROUNDS, &[], cluster.rounds.count.load(Relaxed) as f64);
+    metrics.add(
+        ROUND_SECONDS,
+        &[],
+        cluster.rounds.microseconds.load(Relaxed) as f64 / 1e6,
+    );
+    for delivery in cluster.telemetry.deliveries() {
+        metrics.add(
+            MESSAGES,
+            &[("signal", delivery.signal), ("outcome", "sent")],
+            delivery.sent as f64,
+        );
+        metrics.add(
+            MESSAGES,
+            &[("signal", delivery.signal), ("outcome", "dropped")],
+            delivery.dropped as f64,
+        );
+    }
+    Ok(())
+}
+
+fn of_nodes(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
+    let servers = cluster.barn.servers();
+    let connected = servers
+        .addresses
+        .keys()
+        .filter(|id| servers.connected.contains(id))
+        .count();
+    metrics.add(SERVERS, &[("state", "connected")], connected as f64);
+    metrics.add(
+        SERVERS,
+        &[("state", "missing")],
+        (servers.addresses.len() - connected) as f64,
+    );
+    let drained = cluster.membership.drained()?;
+    let mut ready = cluster.agents.nodes(&drained, &BTreeSet::new());
+    ready.retain(|node| !node.is_drained);
+    let missing = cluster
+        .membership
+        .node_names()?
+        .len()
+        .saturating_sub(ready.len() + drained.len());
+    for (state, count) in [
+        ("ready", ready.len()),
+        ("drained", drained.len()),
+        ("missing", missing),
+    ] {
+        metrics.add(AGENTS, &[("state", state)], count as f64);
+    }
+    metrics.add(
+        CORES,
+        &[],
+        ready
+            .iter()
+            .fold(0.0, |sum, node| sum + node.capacity.0 as f64)
+            / 1000.0,
+    );
+    metrics.add(
+        MEMORY,
+        &[],
+        ready
+            .iter()
+            .fold(0.0, |sum, node| sum + node.capacity.1 as f64),
+    );
+    Ok(())
+}
+
+fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), BarnError> {
+    let (declared, scenarios) = (declared_herds(barn)?, deployed_scenarios(barn)?);
+    let names = scenarios
+        .iter()
+        .map(|scenario| &scenario.herd)
+        .chain(declared.keys())
+        .collect::<BTreeSet<_>>()
+        .into_iter();
+    let readable = names
+        .filter(|name| decide(caller, Permission::ReadMetrics, name, declared.get(*name)).is_ok());
+    let mut active: BTreeMap<&String, Vec<Run>> = readable.map(|name| (name, Vec::new())).collect();
+    for scenario in scenarios
+        .iter()
+        .filter(|scenario| active.contains_key(&scenario.herd))
+    {
+        if let Some((totals, _)) = TOTALS.get(barn, &scenario_key(scenario))? {
+            totals.describe(scenario, metrics);
+        }
+    }
+    for (name, budget) in budgets(
+        barn,
+        declared
+            .values()
+            .filter(|herd| active.contains_key(&herd.name)),
+    )? {
+        for (limit, amount) in [("warn", budget.warn), ("stop", budget.stop)]
+            .into_iter()
+            .filter(|(_, amount)| *amount > 0.0)
+        {
+            metrics.add(
+                BUDGET,
+                &[("herd", &name), ("limit", limit)],
+                budget.spent / amount,
+            );
+        }
+    }
+    for deployment in DEPLOYMENTS.values(barn)? {
+        for (name, deployed) in deployment
+            .services()
+            .filter(|(_, deployed)| active.contains_key(&deployed.herd))
+        {
+            let service = StreamService::of(barn, &deployment, name)?;
+            let Deployment {
+                workspace,
+                environment,
+                ..
+            } = &deployment;
+            let names = [
+                ("herd", &deployed.herd),
+                ("workspace", workspace),
+                ("environment", environment),
+                ("scenario", name),
+            ];
+            if service.paused_by.is_none() {
+                metrics.add(
+                    FOLLOWING,
+                    &names.map(|(label, name)| (label, name.as_str())),
+                    f64::from(service.is_following()),
+                );
+            }
+        }
+        for one in schedules::describe(barn, &deployment, seconds_now())?
+            .iter()
+            .filter(|one| active.contains_key(&one.herd))
+        {
+            let names = [
+                ("herd", &one.herd),
+                ("workspace", &one.workspace),
+                ("environment", &one.environment),
+                ("scenario", &one.scenario),
+            ];
+            metrics.add(
+                LATE,
+                &names.map(|(label, name)| (label, name.as_str())),
+                one.late_seconds as f64,
+            );
+        }
+    }
+    let queue = active_runs(barn)?;
+    for (run, _) in &queue {
+        active
+            .get_mut(&run.herd)
+            .into_iter()
+            .for_each(|runs| runs.push(run.clone()));
+    }
+    active
+        .iter()
+        .for_each(|(herd, runs)| of_queue(herd, runs, metrics));
+    Ok(())
+}
+
+fn of_queue(herd: &str, runs: &[Run], metrics: &mut Metrics) {
+    let herd = ("herd", herd);
+    let those = |state: State| runs.iter().filter(move |run| run.state() == state);
+    metrics.add(
+        ACTIVE,
+        &[herd, ("state", "waiting")],
+        those(State::Waiting).count() as f64,
+    );
+    metrics.add(
+        ACTIVE,
+        &[herd, ("state", "running")],
+        those(State::Running).count() as f64,
+    );
+    let ages = those(State::Waiting)
+        .filter_map(|run| SystemTime::try_from(run.created?).ok()?.elapsed().ok());
+    metrics.add(
+        WAIT,
+        &[herd],
+        ages.max().unwrap_or_default().as_secs() as f64,
+    );
+    let limits = || {
+        those(State::Running)
+            .flat_map(reserved)
+            .map(|(_, limits)| limits)
+    };
+    metrics.add(
+        RESERVED_CORES,
+        &[herd],
+        limits().fold(0.0, |sum, limits| sum + limits.cpu_milli as f64) / 1000.0,
+    );
+    metrics.add(
+        RESERVED_MEMORY,
+        &[herd],
+        limits().fold(0.0, |sum, limits| sum + limits.memory as f64),
+    );
+}

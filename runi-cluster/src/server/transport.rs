@@ -1,0 +1,371 @@
+//! Accepts TLS connections and routes requests. Followers forward API calls to the leader.
+
+use super::access::{self, FORWARDED, UPLOAD};
+use super::api::{AgentsService, ClusterService, LoginsService, NodesService};
+use super::cluster::Cluster;
+use super::limits::{ConnectionPermit, RequestLimits};
+use super::{dashboard, rest};
+use crate::auth::caller::Caller;
+use crate::store::RAFT_PATH_PREFIX;
+use crate::store::tls::{NodeIdentity, PeerIdentity};
+use http::header::CONNECTION;
+use http::{HeaderValue, Method, Request, Response, Version};
+use hyper::body::{Body as _, Incoming};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use runi_api::v1::agents_server::AgentsServer;
+use runi_api::v1::cluster_server::ClusterServer;
+use runi_api::v1::logins_server::LoginsServer;
+use runi_api::v1::nodes_server::NodesServer;
+use runi_api::{DESCRIPTORS, MAX_JOB, MAX_MESSAGE};
+use runi_model::error::with_causes;
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio_rustls::TlsAcceptor;
+use tonic::Status;
+use tonic::body::Body;
+use tower::ServiceExt;
+
+/// The HTTP/2 keep-alive interval and timeout for nodes.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// Much longer for clients, because the CLI does not answer pings while it builds a workspace.
+const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(1800);
+/// How long a call waits for a new leader. An election takes about a second.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for the TLS handshake, and again for the first request.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(crate) struct GrpcServices {
+    pub(crate) cluster: Cluster,
+    people: ClusterServer<ClusterService>,
+    agents: AgentsServer<AgentsService>,
+    logins: LoginsServer<LoginsService>,
+    nodes: NodesServer<NodesService>,
+    limits: Arc<RequestLimits>,
+}
+
+/// How long a call may take until its response begins.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Serves until the process ends.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    cluster: Cluster,
+    limits: Arc<RequestLimits>,
+    certify: impl Fn() -> io::Result<NodeIdentity>,
+) -> io::Result<()> {
+    let identity = Arc::clone(&cluster.identity);
+    let mut acceptor = TlsAcceptor::from(Arc::new(cluster.identity.server_config()?));
+    let services = GrpcServices {
+        people: ClusterServer::new(ClusterService(cluster.clone()))
+            .max_decoding_message_size(MAX_MESSAGE)
+            .max_encoding_message_size(MAX_MESSAGE),
+        agents: AgentsServer::new(AgentsService(cluster.clone()))
+            .max_decoding_message_size(2 * MAX_JOB + (1 << 20))
+            .max_encoding_message_size(MAX_MESSAGE),
+        logins: LoginsServer::new(LoginsService(cluster.clone())),
+        nodes: NodesServer::new(NodesService(cluster.clone())),
+        limits: Arc::clone(&limits),
+        cluster,
+    };
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => {
+                let Some(counted) = limits.connect(peer.ip()) else {
+                    tracing::debug!(address = %peer.ip(), "refused a connection, because this address has too many");
+                    continue;
+                };
+                if identity.is_old() {
+                    let renewed = certify().and_then(|new| {
+                        identity.replace(&new);
+                        identity.server_config()
+                    });
+                    match renewed {
+                        Ok(config) => acceptor = TlsAcceptor::from(Arc::new(config)),
+                        Err(error) => {
+                            tracing::warn!(%error, "this server cannot renew its certificate")
+                        }
+                    }
+                }
+                let (acceptor, services) = (acceptor.clone(), services.clone());
+                tokio::spawn(async move {
+                    if let Err(error) =
+                        connection(stream, peer.ip(), counted, &acceptor, services).await
+                    {
+                        tracing::debug!(%error, "a connection has ended");
+                    }
+                });
+            }
+            // For example, too many open files. Others may close theirs.
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}
+
+async fn connection(
+    stream: TcpStream,
+    address: IpAddr,
+    counted: ConnectionPermit,
+    acceptor: &TlsAcceptor,
+    services: GrpcServices,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await??;
+    let certificate = stream
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(|chain| chain.first());
+    let owner = certificate.map(PeerIdentity::of).unwrap_or_default();
+    // Nodes are exempt from the connection limit.
+    let _counted = Some(counted).filter(|_| owner.node.is_none());
+    let keep_alive = if owner.node.is_some() {
+        KEEP_ALIVE
+    } else {
+        CLIENT_KEEP_ALIVE
+    };
+    let called = Arc::new(Notify::new());
+    let first = Arc::clone(&called);
+    let service = hyper::service::service_fn(move |request| {
+        called.notify_one();
+        call(services.clone(), owner.clone(), address, request)
+    });
+    let mut server = auto::Builder::new(TokioExecutor::new());
+    server
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HANDSHAKE_TIMEOUT);
+    server
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(keep_alive)
+        .keep_alive_timeout(keep_alive);
+    let mut serving = std::pin::pin!(server.serve_connection(TokioIo::new(stream), service));
+    tokio::select! {
+        served = &mut serving => return served.map_err(io::Error::other),
+        called = tokio::time::timeout(HANDSHAKE_TIMEOUT, first.notified()) => called?,
+    }
+    serving.await.map_err(io::Error::other)
+}
+
+async fn call(
+    services: GrpcServices,
+    owner: PeerIdentity,
+    address: IpAddr,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Infallible> {
+    let (is_head, has_body) = (
+        request.method() == Method::HEAD,
+        !request.body().is_end_stream(),
+    );
+    let is_old = request.version() < Version::HTTP_2;
+    let request = request.map(Body::new);
+    let mut response = match dashboard::handles(&request) {
+        true => dashboard::handle(services, address, request).await,
+        false => handle(services, owner, address, request).await?,
+    };
+    if is_old && has_body && !response.status().is_success() {
+        // Perhaps nobody has read the body, and then this connection cannot be used again.
+        response
+            .headers_mut()
+            .insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(if is_head {
+        response.map(|_| Body::empty())
+    } else {
+        response
+    })
+}
+
+/// Authenticates, rate-limits and routes a request.
+pub(crate) async fn handle(
+    services: GrpcServices,
+    owner: PeerIdentity,
+    address: IpAddr,
+    mut request: Request<Body>,
+) -> Result<Response<Body>, Infallible> {
+    let path = request.uri().path().to_owned();
+    let is_grpc = request
+        .headers()
+        .get(http::header::CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+    let reject = |refused: &Status| {
+        if is_grpc {
+            refused.clone().into_http()
+        } else {
+            rest::reject(refused)
+        }
+    };
+    // Otherwise, it could reject a new token, or accept a revoked one.
+    if services.cluster.barn.is_new_leader()
+        && access::FOR_LEADER
+            .iter()
+            .any(|start| path.starts_with(start))
+        && let Err(error) = services.cluster.barn.catch_up().await
+    {
+        return Ok(reject(&error.into()));
+    }
+    let checked = access::check(&services.cluster, &path, request.headers(), &owner);
+    let counted = match &checked {
+        Ok(caller) if caller.is_unchecked() => services.limits.check_address(address),
+        _ if owner.node.is_some() => Ok(()),
+        Ok(caller) if !caller.name.is_empty() => services.limits.check_account(&caller.name),
+        Ok(_) | Err(_) => services.limits.check_address(address),
+    };
+    let caller = match counted.and(checked) {
+        Ok(caller) => caller,
+        Err(refused) => return Ok(reject(&refused)),
+    };
+    if path.starts_with(RAFT_PATH_PREFIX) {
+        return services.cluster.barn.service().oneshot(request).await;
+    }
+    let is_upload = UPLOAD.contains(&path.as_str());
+    if is_upload && !services.cluster.auth.has_any_role(&caller).unwrap_or(false) {
+        return Ok(reject(&Status::permission_denied(format!(
+            "`{}` has no role in any herd that can `read:runs`",
+            caller.name
+        ))));
+    }
+    let (is_known, uploader) = (!caller.name.is_empty(), caller.name.clone());
+    request.extensions_mut().insert(caller);
+    let response = async {
+        let _place = if is_upload {
+            services.limits.upload(&uploader).await
+        } else {
+            None
+        };
+        if is_grpc {
+            grpc(services, request).await
+        } else {
+            Ok(rest::handle(services, request).await)
+        }
+    };
+    // Slow clients must not hold resources indefinitely.
+    let limit = if is_known {
+        REQUEST_TIMEOUT
+    } else {
+        HANDSHAKE_TIMEOUT
+    };
+    tokio::time::timeout(limit, response)
+        .await
+        .unwrap_or_else(|_| {
+            Ok(reject(&Status::deadline_exceeded(
+                "the call has taken too long",
+            )))
+        })
+}
+
+/// Passes a gRPC call to its service, on this server or on the leader.
+pub(crate) async fn grpc(
+    services: GrpcServices,
+    request: Request<Body>,
+) -> Result<Response<Body>, Infallible> {
+    let service = request
+        .uri()
+        .path()
+        .split('/')
+        .nth(1)
+        .unwrap_or_default()
+        .to_owned();
+    if service.starts_with("runi.") {
+        match leader(&services.cluster, request.headers().contains_key(FORWARDED)).await {
+            Ok(None)
+                if request
+                    .extensions()
+                    .get::<Caller>()
+                    .is_some_and(Caller::is_unchecked) =>
+            {
+                return Ok(Status::unavailable(
+                    "this server has just become the leader; try again",
+                )
+                .into_http());
+            }
+            Ok(None) => {}
+            Ok(Some(leader)) => {
+                return Ok(forward(&services.cluster, request, &leader)
+                    .await
+                    .unwrap_or_else(Status::into_http));
+            }
+            Err(refused) => return Ok(refused.into_http()),
+        }
+    }
+    match service.as_str() {
+        "runi.v1.Cluster" => services.people.oneshot(request).await,
+        "runi.v1.Agents" => services.agents.oneshot(request).await,
+        "runi.v1.Logins" => services.logins.oneshot(request).await,
+        "runi.v1.Nodes" => services.nodes.oneshot(request).await,
+        "grpc.reflection.v1.ServerReflection" => {
+            // Tells clients which calls there are.
+            let builder = tonic_reflection::server::Builder::configure()
+                .register_encoded_file_descriptor_set(DESCRIPTORS);
+            match builder.build_v1() {
+                Ok(service) => service.oneshot(request).await,
+                Err(error) => Ok(Status::internal(error.to_string()).into_http()),
+            }
+        }
+        _ => Ok(Status::unimplemented(format!("there is no service `{service}`")).into_http()),
+    }
+}
+
+/// The leader's address. `None` if this server leads. Waits while the servers elect one.
+pub(crate) async fn leader(
+    cluster: &Cluster,
+    was_forwarded: bool,
+) -> Result<Option<String>, Status> {
+    let start = Instant::now();
+    loop {
+        if cluster.barn.is_leader() {
+            return Ok(None);
+        }
+        let servers = cluster.barn.servers();
+        let other = servers
+            .leader
+            .filter(|leader| *leader != servers.own)
+            .and_then(|leader| servers.addresses.get(&leader).cloned());
+        match other {
+            // A call is passed on only once. The leader has changed in the meantime, and the caller
+            // tries again.
+            Some(other) if !was_forwarded => return Ok(Some(other)),
+            _ if !was_forwarded && start.elapsed() < ELECTION_TIMEOUT => {
+                tokio::time::sleep(Duration::from_millis(20)).await
+            }
+            _ => {
+                return Err(Status::unavailable(
+                    "the cluster has no leader at the moment: more than half of its servers have to be there",
+                ));
+            }
+        }
+    }
+}
+
+async fn forward(
+    cluster: &Cluster,
+    mut request: Request<Body>,
+    leader: &str,
+) -> Result<Response<Body>, Status> {
+    let caller = request
+        .extensions()
+        .get::<Caller>()
+        .cloned()
+        .unwrap_or_default();
+    let header = caller
+        .to_header()
+        .ok_or_else(|| Status::internal("the name of the caller cannot be passed on"))?;
+    request.headers_mut().insert(FORWARDED, header);
+    let channel = cluster.leader_channel(leader, &caller)?;
+    channel.oneshot(request).await.map_err(|error| {
+        Status::unavailable(format!(
+            "the leader cannot be reached: {}",
+            with_causes(&error)
+        ))
+    })
+}

@@ -1,0 +1,116 @@
+//! Free-space monitoring and the disk reserve.
+//!
+//! Neither the log nor the state machine can recover from a failed write, so a server rejects
+//! changes before its disk is full. For writes that cannot be rejected, such as votes, it shrinks a
+//! preallocated reserve file.
+
+use fs2::FileExt;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, MutexGuard};
+use tokio::sync::watch;
+
+const FILE: &str = "reserve";
+/// The size of the file, in bytes.
+const RESERVE: u64 = 32 << 20;
+/// With less free space beside the whole reserve, the disk counts as full.
+const LOW: u64 = 64 << 20;
+/// What a write may need beside its data, such as the pages of an index.
+const SLACK: u64 = 4 << 20;
+
+pub(super) struct DiskReserve {
+    directory: PathBuf,
+    /// The size that the file has now.
+    reserved: Mutex<u64>,
+    /// The bytes needed for a rejected snapshot, without which the replica cannot catch up.
+    needed: AtomicU64,
+    /// As it was measured last.
+    pub(super) is_full: watch::Sender<bool>,
+}
+
+impl DiskReserve {
+    pub(super) fn open(directory: &Path) -> Self {
+        let reserved =
+            Mutex::new(std::fs::metadata(directory.join(FILE)).map_or(0, |file| file.len()));
+        let disk = Self {
+            directory: directory.to_owned(),
+            reserved,
+            needed: AtomicU64::new(0),
+            is_full: watch::Sender::new(false),
+        };
+        disk.refill();
+        // Opening the state writes to it.
+        disk.release_reserve(0);
+        disk
+    }
+
+    /// Assumes unlimited space if the file system does not report it.
+    fn free(&self) -> u64 {
+        fs2::available_space(&self.directory).unwrap_or(u64::MAX)
+    }
+
+    fn reserved(&self) -> MutexGuard<'_, u64> {
+        runi_model::lock(&self.reserved)
+    }
+
+    fn file(&self) -> io::Result<File> {
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(self.directory.join(FILE))
+    }
+
+    /// Whether the disk is not full after this number of further bytes.
+    pub(super) fn has_space_for(&self, bytes: u64) -> bool {
+        let reserved = self.reserved();
+        let free = self.free().saturating_add(*reserved);
+        let is_full = free.saturating_sub(self.needed.load(Relaxed)) < RESERVE + LOW;
+        if !is_full {
+            self.needed.store(0, Relaxed);
+        }
+        self.is_full
+            .send_if_modified(|known| std::mem::replace(known, is_full) != is_full);
+        !is_full && free.saturating_sub(bytes) >= RESERVE + LOW
+    }
+
+    /// The disk counts as full until it has space for this number of bytes.
+    pub(super) fn lacks(&self, bytes: u64) {
+        self.needed.store(bytes, Relaxed);
+    }
+
+    pub(super) fn has_space(&self) -> bool {
+        self.has_space_for(0)
+    }
+
+    /// Frees reserve space for a mandatory write. It frees only the shortfall, because another
+    /// process may take the rest.
+    pub(super) fn release_reserve(&self, bytes: u64) {
+        let missing = bytes.saturating_add(SLACK).saturating_sub(self.free());
+        if missing > 0 {
+            let mut reserved = self.reserved();
+            let rest = reserved.saturating_sub(missing);
+            match self.file().and_then(|file| file.set_len(rest)) {
+                Ok(()) => *reserved = rest,
+                Err(error) => tracing::warn!(%error, "the reserved space cannot be used"),
+            }
+        }
+    }
+
+    /// Measures the free space, and takes the whole reserve if there is room for it.
+    pub(super) fn refill(&self) {
+        if !self.has_space() {
+            return;
+        }
+        let mut reserved = self.reserved();
+        if *reserved < RESERVE {
+            match self.file().and_then(|file| file.allocate(RESERVE)) {
+                Ok(()) => *reserved = RESERVE,
+                Err(error) => tracing::debug!(%error, "no space can be reserved"),
+            }
+        }
+    }
+}

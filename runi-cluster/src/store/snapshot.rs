@@ -1,0 +1,338 @@
+//! Single-file snapshots, for lagging replicas and for backups.
+//!
+//! A snapshot holds the applied state followed by each key and value, all prefixed with a 4-byte
+//! length. It ends with the `END` marker and a BLAKE3 checksum, so truncation is always detected.
+
+use super::state::{AppliedState, DATABASE, POSITION, VALUES};
+use super::{RaftTypes, other};
+use bytes::Bytes;
+use futures::Stream;
+use openraft::RaftSnapshotBuilder;
+use openraft::alias::{SnapshotMetaOf, SnapshotOf};
+use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable};
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+use tokio_stream::wrappers::ReceiverStream;
+
+const FILE: &str = "snapshot";
+/// Longer than any part.
+const END: u32 = u32::MAX;
+/// The size of the parts in which a file is sent, in bytes.
+const CHUNK_SIZE: u64 = 1 << 20;
+
+struct SnapshotWriter<W> {
+    inner: W,
+    hasher: blake3::Hasher,
+}
+
+impl<W: Write> SnapshotWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.hasher.update(bytes);
+        self.inner.write_all(bytes)
+    }
+
+    fn part(&mut self, part: &[u8]) -> io::Result<()> {
+        self.write(&u32::try_from(part.len()).map_err(other)?.to_be_bytes())?;
+        self.write(part)
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        self.write(&END.to_be_bytes())?;
+        self.inner.write_all(self.hasher.finalize().as_bytes())?;
+        self.inner.flush()
+    }
+}
+
+struct SnapshotReader<R> {
+    inner: R,
+    hasher: blake3::Hasher,
+}
+
+impl<R: Read> SnapshotReader<R> {
+    fn new(inner: R) -> Self {
+        Self {
+            inner,
+            hasher: blake3::Hasher::new(),
+        }
+    }
+
+    /// `None` at the end of a complete snapshot.
+    fn part(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut length = [0; 4];
+        self.inner.read_exact(&mut length)?;
+        self.hasher.update(&length);
+        let length = u32::from_be_bytes(length);
+        if length == END {
+            let mut hash = [0; 32];
+            self.inner.read_exact(&mut hash)?;
+            return if self.hasher.finalize() == hash {
+                Ok(None)
+            } else {
+                Err(damaged())
+            };
+        }
+        let mut part = Vec::new();
+        (&mut self.inner)
+            .take(length.into())
+            .read_to_end(&mut part)?;
+        if part.len() as u64 != u64::from(length) {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        self.hasher.update(&part);
+        Ok(Some(part))
+    }
+
+    fn position(&mut self) -> io::Result<AppliedState> {
+        AppliedState::decode(&self.part()?.ok_or_else(damaged)?)
+    }
+
+    fn entry(&mut self) -> io::Result<Option<(String, Vec<u8>)>> {
+        let Some(key) = self.part()? else {
+            return Ok(None);
+        };
+        Ok(Some((
+            String::from_utf8(key).map_err(other)?,
+            self.part()?.ok_or_else(damaged)?,
+        )))
+    }
+}
+
+fn damaged() -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, "the copy of the state is damaged")
+}
+
+/// An open snapshot.
+#[derive(Debug)]
+pub(super) struct SnapshotFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl SnapshotFile {
+    /// The newest local snapshot.
+    pub(super) fn current(directory: &Path) -> io::Result<Option<SnapshotOf<RaftTypes, Self>>> {
+        match Self::open(directory.join(FILE)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            snapshot => snapshot.map(Some),
+        }
+    }
+
+    pub(super) fn open(path: PathBuf) -> io::Result<SnapshotOf<RaftTypes, Self>> {
+        let file = File::open(&path)?;
+        let position = SnapshotReader::new(&file).position()?;
+        let meta = SnapshotMetaOf::<RaftTypes> {
+            last_log_id: position.applied,
+            last_membership: position.servers,
+        };
+        Ok(SnapshotOf::<RaftTypes, Self> {
+            meta,
+            snapshot: Self { path, file },
+        })
+    }
+
+    /// The whole file.
+    pub(super) fn parts(
+        self,
+    ) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + 'static> {
+        File::open(&self.path).map(parts)
+    }
+
+    /// Atomically replaces the state with the snapshot.
+    pub(super) fn install(self, database: &Database, directory: &Path) -> io::Result<()> {
+        let change = database.begin_write().map_err(other)?;
+        change.delete_table(VALUES).map_err(other)?;
+        let mut reader =
+            SnapshotReader::new(BufReader::with_capacity(1 << 20, File::open(&self.path)?));
+        let position = reader.position()?;
+        {
+            let position = postcard::to_stdvec(&position).map_err(other)?;
+            change
+                .open_table(POSITION)
+                .map_err(other)?
+                .insert((), position.as_slice())
+                .map_err(other)?;
+            let mut values = change.open_table(VALUES).map_err(other)?;
+            while let Some((key, value)) = reader.entry()? {
+                values
+                    .insert(key.as_str(), value.as_slice())
+                    .map_err(other)?;
+            }
+        }
+        let current = directory.join(FILE);
+        if self.path != current {
+            commit_file(&self.file, &self.path, &current)?;
+        }
+        change.commit().map_err(other)
+    }
+}
+
+/// The parts of a file. An error is the last one.
+pub(crate) fn parts(mut file: File) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
+    let (sender, receiver) = tokio::sync::mpsc::channel(4);
+    tokio::task::spawn_blocking(move || {
+        let mut next = || -> io::Result<Vec<u8>> {
+            let mut part = Vec::new();
+            (&mut file).take(CHUNK_SIZE).read_to_end(&mut part)?;
+            Ok(part)
+        };
+        loop {
+            match next() {
+                Ok(part) if part.is_empty() => return,
+                Ok(part) => {
+                    if sender.blocking_send(Ok(part.into())).is_err() {
+                        return;
+                    }
+                }
+                Err(error) => {
+                    let _ = sender.blocking_send(Err(error));
+                    return;
+                }
+            }
+        }
+    });
+    ReceiverStream::new(receiver)
+}
+
+/// Creates the state of a new cluster in `directory` from a copy of another one, with the keys and
+/// values for which `keep` is true.
+pub(crate) fn restore(
+    copy: impl Read,
+    directory: &Path,
+    keep: impl Fn(&str, &[u8]) -> bool,
+) -> io::Result<()> {
+    let mut reader = SnapshotReader::new(copy);
+    let position = reader.position()?.of_new_cluster();
+    let database = Database::create(directory.join(DATABASE)).map_err(other)?;
+    let change = database.begin_write().map_err(other)?;
+    {
+        let position = postcard::to_stdvec(&position).map_err(other)?;
+        change
+            .open_table(POSITION)
+            .map_err(other)?
+            .insert((), position.as_slice())
+            .map_err(other)?;
+        let mut values = change.open_table(VALUES).map_err(other)?;
+        while let Some((key, value)) = reader.entry()? {
+            // The value follows the revision.
+            if keep(&key, value.get(8..).unwrap_or_default()) {
+                values
+                    .insert(key.as_str(), value.as_slice())
+                    .map_err(other)?;
+            }
+        }
+    }
+    change.commit().map_err(other)
+}
+
+/// Makes a complete file visible under its final name.
+fn commit_file(file: &File, temporary: &Path, path: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    std::fs::rename(temporary, path)?;
+    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// Copies the state as it was when the builder was created. Changes continue in the meantime.
+pub(super) struct SnapshotBuilder {
+    view: Option<io::Result<ReadTransaction>>,
+    directory: PathBuf,
+}
+
+impl SnapshotBuilder {
+    pub(super) fn new(database: &Database, directory: PathBuf) -> Self {
+        let view = tokio::task::block_in_place(|| {
+            // The log will be purged up to the snapshot, so the state must be durable first.
+            database
+                .begin_write()
+                .map_err(other)?
+                .commit()
+                .map_err(other)?;
+            database.begin_read().map_err(other)
+        });
+        Self {
+            view: Some(view),
+            directory,
+        }
+    }
+}
+
+impl RaftSnapshotBuilder<RaftTypes> for SnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<RaftTypes, SnapshotFile>> {
+        let view = self
+            .view
+            .take()
+            .ok_or_else(|| other("a builder makes only one copy"))??;
+        let directory = self.directory.clone();
+        let build = move || {
+            let (temporary, path) = (directory.join("snapshot.new"), directory.join(FILE));
+            write(&view, &temporary)?;
+            commit_file(&File::open(&temporary)?, &temporary, &path)?;
+            SnapshotFile::open(path)
+        };
+        tokio::task::spawn_blocking(build).await.map_err(other)?
+    }
+}
+
+pub(super) fn write(view: &ReadTransaction, path: &Path) -> io::Result<()> {
+    let mut writer = SnapshotWriter {
+        inner: BufWriter::with_capacity(1 << 20, File::create(path)?),
+        hasher: blake3::Hasher::new(),
+    };
+    let position = view.open_table(POSITION).map_err(other)?;
+    let position = position
+        .get(())
+        .map_err(other)?
+        .ok_or_else(|| other("the state has no position"))?;
+    writer.part(position.value())?;
+    for entry in view
+        .open_table(VALUES)
+        .map_err(other)?
+        .iter()
+        .map_err(other)?
+    {
+        let (key, value) = entry.map_err(other)?;
+        writer.part(key.value().as_bytes())?;
+        writer.part(value.value())?;
+    }
+    writer.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incomplete_copy_is_never_a_smaller_state() {
+        let directory = tempfile::tempdir().unwrap();
+        let database = Database::create(directory.path().join("a")).unwrap();
+        let change = database.begin_write().unwrap();
+        let position = postcard::to_stdvec(&AppliedState::default()).unwrap();
+        change
+            .open_table(POSITION)
+            .unwrap()
+            .insert((), position.as_slice())
+            .unwrap();
+        change
+            .open_table(VALUES)
+            .unwrap()
+            .insert("key", &b"12345678value"[..])
+            .unwrap();
+        change.commit().unwrap();
+        let path = directory.path().join("copy");
+        write(&database.begin_read().unwrap(), &path).unwrap();
+        let copy = std::fs::read(&path).unwrap();
+        let attempt = |bytes: &[u8]| {
+            let target = tempfile::tempdir().unwrap();
+            restore(bytes, target.path(), |_, value| value == b"value")
+        };
+        attempt(&copy).unwrap();
+        for end in 0..copy.len() {
+            assert!(attempt(&copy[..end]).is_err(), "{end}");
+        }
+        let mut changed = copy.clone();
+        *changed.last_mut().unwrap() ^= 1;
+        assert!(attempt(&changed).is_err());
+    }
+}

@@ -1,0 +1,36 @@
+//! Time and threading helpers that every layer uses.
+
+use prost_types::Timestamp;
+use runi_api::v1 as api;
+use runi_lang::workspace::manifest;
+use runi_model::ir;
+use runi_sbom::{check_plans, verify};
+use std::io;
+use std::time::{Duration, SystemTime};
+use tonic::Status;
+
+/// Twenty-four hours.
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Reports a validation error to the client.
+pub(crate) fn invalid_argument(error: impl std::error::Error) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+pub(crate) fn now() -> Option<Timestamp> {
+    Some(SystemTime::now().into())
+}
+
+/// The current Unix time in seconds.
+pub(crate) fn seconds_now() -> i64 {
+    now().unwrap_or_default().seconds
+}
+
+/// Runs CPU-bound or blocking work outside the async runtime.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?
+}
