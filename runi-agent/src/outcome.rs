@@ -8,7 +8,7 @@ use runi_api::v1::{JobOutput, QuarantinedRow, SliceUsage};
 use runi_model::diagnostics::kafka::BROKERS_UNREACHABLE;
 use runi_model::diagnostics::run::{OUT_OF_MEMORY, SLICE_LOST};
 use runi_model::record::RunRecord;
-use runi_telemetry::Cause;
+use runi_telemetry::EndCause;
 use serde::Deserialize;
 use serde_json::Value;
 use std::process::ExitStatus;
@@ -26,7 +26,7 @@ const INTERRUPTED: i32 = 130;
 pub(crate) struct AttemptOutcome {
     pub state: State,
     pub reason: String,
-    pub cause: Cause,
+    pub cause: EndCause,
     /// What the run has reported, even if it is too large for the cluster.
     pub reported: Option<RunRecord>,
     pub duration: Duration,
@@ -46,7 +46,7 @@ impl AttemptOutcome {
         Self {
             state: State::Failed,
             reason,
-            cause: Cause::Error,
+            cause: EndCause::Error,
             ..Self::default()
         }
     }
@@ -67,18 +67,21 @@ impl AttemptOutcome {
             .and_then(|runs| runs.last());
         let reported = record.and_then(|record| RunRecord::deserialize(record).ok());
         let (state, (cause, reason)) = match exit_code(status) {
-            0 => (State::Succeeded, (Cause::Success, String::new())),
+            0 => (State::Succeeded, (EndCause::Success, String::new())),
             _ if groups.ran_out_of_memory() => (
                 State::Failed,
                 (
-                    Cause::Memory,
+                    EndCause::Memory,
                     format!(
                         "it needs more memory than the {} MiB that it may use",
                         memory >> 20
                     ),
                 ),
             ),
-            _ if was_cancelled => (State::Cancelled, (Cause::Cancelled, "cancelled".to_owned())),
+            _ if was_cancelled => (
+                State::Cancelled,
+                (EndCause::Cancelled, "cancelled".to_owned()),
+            ),
             code => (
                 State::Failed,
                 failure(code, record, reported.as_ref(), last_error, groups),
@@ -153,23 +156,23 @@ fn failure(
     reported: Option<&RunRecord>,
     last_error: &str,
     groups: &SliceCgroups,
-) -> (Cause, String) {
+) -> (EndCause, String) {
     if code == INTERRUPTED {
         return (
-            Cause::Signal,
+            EndCause::Signal,
             "a signal on its node has asked it to stop (SIGTERM, SIGINT or SIGHUP)".to_owned(),
         );
     }
     if code > SIGNALLED {
         return (
-            Cause::Signal,
+            EndCause::Signal,
             format!("the signal {} has killed it", signal_name(code - SIGNALLED)),
         );
     }
     // A run can continue without a thread that was rejected, and then find problems in its data.
     if let Some(limit) = groups.ran_out_of_threads().filter(|_| code != PROBLEMS) {
         return (
-            Cause::Threads,
+            EndCause::Threads,
             format!(
                 "it needs more threads than the {limit} that it may use, or than its node has left"
             ),
@@ -177,7 +180,7 @@ fn failure(
     }
     if code == i32::from(NOT_ISOLATED) {
         return (
-            Cause::Error,
+            EndCause::Error,
             format!("the agent cannot isolate it: {last_error}"),
         );
     }
@@ -194,9 +197,9 @@ fn failure(
     // A command can fail after its run has succeeded.
     (
         reported
-            .map(Cause::of)
-            .filter(|cause| *cause != Cause::Success)
-            .unwrap_or(Cause::Error),
+            .map(EndCause::of)
+            .filter(|cause| *cause != EndCause::Success)
+            .unwrap_or(EndCause::Error),
         reason,
     )
 }

@@ -17,8 +17,8 @@ use runi_api::v1::{
 use runi_http::RetryPolicy;
 use runi_model::interval::Interval;
 use runi_model::ir::Pipeline;
-use runi_sbom::{Artifact, Compiled, Reference};
-use runi_telemetry::{OwnPlace, Work};
+use runi_sbom::{Artifact, ArtifactReference, CompiledArtifact};
+use runi_telemetry::{EnvironmentOutputs, WorkSummary};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -63,7 +63,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         .join("artifacts")
         .join(format!("{}.tar", name(&run)));
     let mut steps = StepSlices::default();
-    let own = Some(OwnPlace {
+    let own = Some(EnvironmentOutputs {
         path: start.outputs.clone(),
         environment: run.environment.clone(),
     })
@@ -99,9 +99,9 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         .and_then(|mut pipelines| pipelines.pop())
         .filter(|_| !run.job().is_for_herd());
     let work = pipeline.map(|pipeline| {
-        Work::of(
+        WorkSummary::of(
             &pipeline,
-            &runi_telemetry::Places { root, own },
+            &runi_telemetry::DatasetNamer { root, own },
             end.reported.as_ref(),
         )
         .to_json(MAX_RECORD)
@@ -313,7 +313,7 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
     let find = move || -> Result<Vec<Pipeline>, LaunchError> {
         std::fs::write(&path, fetched.archive)
             .map_err(LaunchError::io(format!("write `{}`", path.display())))?;
-        let artifact = Artifact::open(&Reference::newest(path))?;
+        let artifact = Artifact::open(&ArtifactReference::newest(path))?;
         let variables: Vec<_> = run
             .overrides
             .iter()
@@ -328,7 +328,7 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
         }
         // With other values, the scenario may use other files.
         if !variables.is_empty() {
-            let compiled = Compiled::of(&artifact, &run.environment, variables, &engine);
+            let compiled = CompiledArtifact::of(&artifact, &run.environment, variables, &engine);
             pipelines.extend(
                 compiled
                     .map_err(|error| LaunchError::Overrides(Box::new(error)))?

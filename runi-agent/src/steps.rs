@@ -12,7 +12,7 @@ use crate::run::{name, socket_path, spawn};
 use crate::slice::{SPILLS, Slice};
 use crate::usage;
 use runi_api::v1::{Resources, Run, SliceUsage};
-use runi_telemetry::Cause;
+use runi_telemetry::EndCause;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -81,7 +81,7 @@ impl StepSlice {
     }
 
     /// Why it has ended. `None` if it is still there.
-    async fn failure(&mut self) -> Option<(Cause, String)> {
+    async fn failure(&mut self) -> Option<(EndCause, String)> {
         let status = self.child.try_wait().ok()??;
         let mut printed = String::new();
         let _ = self
@@ -174,7 +174,7 @@ impl StepSlices {
     }
 
     /// Why the slice of a step has ended early. `None` if all are still there.
-    pub(crate) async fn lost(&mut self) -> Option<(Cause, String)> {
+    pub(crate) async fn lost(&mut self) -> Option<(EndCause, String)> {
         let start = tokio::time::Instant::now();
         while start.elapsed() < EXIT_TIMEOUT {
             for step in &mut self.slices {

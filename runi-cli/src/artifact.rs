@@ -15,8 +15,9 @@ use runi_model::ir::Pipeline;
 use runi_model::name::slug;
 use runi_model::scalar::Version;
 use runi_sbom::{
-    Artifact, ArtifactError, Check, Commit, Contents, ContentsError, Inputs, Origin, Place,
-    Reference, Trust, Verification, Which, verify,
+    Artifact, ArtifactContents, ArtifactError, ArtifactLocation, ArtifactReference, BuildInputs,
+    BuildOrigin, ContentsError, SourceCommit, TrustPolicy, Verification, VerificationCheck,
+    VersionSelector, verify,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
     drop(std::thread::Builder::new().spawn(workspace::engine));
     let origin = origin(&root)?;
     let layout = runi_state::create_directory(&root, "artifact")?;
-    let inputs = Inputs {
+    let inputs = BuildInputs {
         root: &root,
         tree: &*tree,
         origin: &origin,
@@ -52,7 +53,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
         shell.status(Tone::Note, "Fresh", &name(&artifact));
         return Ok(artifact);
     }
-    let contents = match Contents::of(&tree, &workspace::engine, &origin, now()) {
+    let contents = match ArtifactContents::of(&tree, &workspace::engine, &origin, now()) {
         Ok(contents) => contents,
         Err(ContentsError::Problems {
             environment,
@@ -85,7 +86,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
         .iter()
         .for_each(|missing| shell.warn(&format!("the artifact cannot be tested: {missing}")));
     contents.write(&layout)?;
-    let artifact = Artifact::open(&Reference::newest(&layout))?;
+    let artifact = Artifact::open(&ArtifactReference::newest(&layout))?;
     inputs.remember(contents.inputs, &artifact)?;
     let files = plural(contents.files as u64, "file");
     shell.status(
@@ -109,13 +110,13 @@ pub(crate) fn name(artifact: &Artifact) -> String {
 }
 
 /// What scripts want to know about an artifact in a place.
-pub(crate) fn describe(artifact: &Artifact, place: &Place) -> serde_json::Value {
-    let place = place.to_string();
-    serde_json::json!({ "name": artifact.name(), "version": artifact.version(), "digest": artifact.digest(), "place": place })
+pub(crate) fn describe(artifact: &Artifact, location: &ArtifactLocation) -> serde_json::Value {
+    let location = location.to_string();
+    serde_json::json!({ "name": artifact.name(), "version": artifact.version(), "digest": artifact.digest(), "place": location })
 }
 
 /// The commit of the workspace, and the time that counts as the time of the build.
-fn origin(root: &Path) -> Result<Origin, CommandError> {
+fn origin(root: &Path) -> Result<BuildOrigin, CommandError> {
     let commit = match Repository::discover(root) {
         Ok(repository) => repository
             .head()?
@@ -126,11 +127,11 @@ fn origin(root: &Path) -> Result<Origin, CommandError> {
         Err(error) => return Err(error.into()),
     };
     let created = created(commit.as_ref().map_or(0, |(_, commit)| commit.seconds))?;
-    let commit = commit.map(|(tree, commit)| Commit {
+    let commit = commit.map(|(tree, commit)| SourceCommit {
         id: commit.id.to_string(),
         tree: Arc::new(tree),
     });
-    Ok(Origin { commit, created })
+    Ok(BuildOrigin { commit, created })
 }
 
 /// `SOURCE_DATE_EPOCH`, or else the time of the commit.
@@ -167,24 +168,24 @@ pub(crate) fn comes_from_its_commit(
         return Ok(false);
     }
     let tree: Arc<dyn FileTree> = Arc::new(repository.tree(&commit)?);
-    let origin = Origin {
-        commit: Some(Commit {
+    let origin = BuildOrigin {
+        commit: Some(SourceCommit {
             id: commit.id.to_string(),
             tree: Arc::clone(&tree),
         }),
         created: created(commit.seconds)?,
     };
-    let Ok(contents) = Contents::of(&tree, &workspace::engine, &origin, now()) else {
+    let Ok(contents) = ArtifactContents::of(&tree, &workspace::engine, &origin, now()) else {
         return Ok(false);
     };
     let temporary =
         tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     contents.write(temporary.path())?;
-    Ok(Artifact::open(&Reference::newest(temporary.path()))?.digest() == artifact.digest())
+    Ok(Artifact::open(&ArtifactReference::newest(temporary.path()))?.digest() == artifact.digest())
 }
 
 /// The keys and the policy of the caller: those of a file, or else those of the workspace in the selected directory. Never those of the artifact.
-pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<Trust, CommandError> {
+pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<TrustPolicy, CommandError> {
     let Reading {
         manifest, has_name, ..
     } = read_settings(policy, global)?;
@@ -196,7 +197,7 @@ pub(crate) fn trust(policy: Option<&Path>, global: &Global) -> Result<Trust, Com
         .transpose()?;
     // A policy for several workspaces has no name.
     let workspace = has_name.then_some(manifest.name);
-    Ok(Trust {
+    Ok(TrustPolicy {
         workspace,
         keys: manifest.keys,
         purpose: Purpose::Artifacts,
@@ -260,7 +261,7 @@ fn read_manifest(path: &Path) -> Result<Reading, CommandError> {
 
 /// Opens an artifact, if it fulfils the policy of the caller. Otherwise prints the failed checks.
 pub(crate) fn open_verified(
-    reference: &Reference,
+    reference: &ArtifactReference,
     policy: Option<&Path>,
     global: &Global,
     shell: &Shell,
@@ -277,13 +278,13 @@ pub(crate) fn open_verified(
 
 /// Compares an artifact with the policy, and with the version that ran in this directory. A registry could hide newer ones.
 pub(crate) fn verify_here(
-    reference: &Reference,
+    reference: &ArtifactReference,
     artifact: &Artifact,
     policy: Option<&Path>,
     global: &Global,
 ) -> Result<Verification, CommandError> {
     let mut verification = verify(artifact, &trust(policy, global)?);
-    if reference.which == Which::Newest
+    if reference.selector == VersionSelector::Newest
         && let Some(last) = last_run(artifact, global.directory())?
     {
         let passed = artifact.parsed_version() >= Some(last);
@@ -299,7 +300,7 @@ pub(crate) fn verify_here(
         } else {
             format!("; to go back, name the version: `{name}`")
         };
-        verification.checks.push(Check {
+        verification.checks.push(VerificationCheck {
             name: "version",
             passed,
             detail: format!("it is {version}, and {last} ran here before{way_back}"),
@@ -310,7 +311,7 @@ pub(crate) fn verify_here(
 
 /// The artifact with this name, or else that of the workspace.
 pub(crate) fn given_or_current(
-    reference: Option<&Reference>,
+    reference: Option<&ArtifactReference>,
     global: &Global,
     shell: &Shell,
 ) -> Result<Artifact, CommandError> {
@@ -321,7 +322,7 @@ pub(crate) fn given_or_current(
 }
 
 /// A relative reference starts at the selected directory.
-pub(crate) fn in_directory(reference: &Reference, global: &Global) -> Reference {
+pub(crate) fn in_directory(reference: &ArtifactReference, global: &Global) -> ArtifactReference {
     reference.clone().relative_to(global.directory())
 }
 

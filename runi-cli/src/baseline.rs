@@ -3,37 +3,37 @@
 use crate::artifact::name;
 use crate::error::CommandError;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
-use runi_sbom::{Artifact, Reference, Trust, Which, verify};
+use runi_sbom::{Artifact, ArtifactReference, TrustPolicy, VersionSelector, verify};
 
 /// The artifact `against`. Without a version, it is the newest one before `artifact`, and `None` if there is none.
 pub(crate) fn open(
-    against: &Reference,
+    against: &ArtifactReference,
     artifact: &Artifact,
-    trust: &Trust,
+    trust: &TrustPolicy,
 ) -> Result<Option<Artifact>, CommandError> {
     let own = artifact.parsed_version();
-    let which = match &against.which {
-        Which::Newest => match against
-            .place
+    let selector = match &against.selector {
+        VersionSelector::Newest => match against
+            .location
             .versions()?
             .into_iter()
             .filter(|known| Some(*known) < own)
             .max()
         {
-            Some(earlier) => Which::Version(earlier.to_string()),
+            Some(earlier) => VersionSelector::Version(earlier.to_string()),
             None => return Ok(None),
         },
         named => named.clone(),
     };
-    let reference = Reference {
-        place: against.place.clone(),
-        which,
+    let reference = ArtifactReference {
+        location: against.location.clone(),
+        selector,
     };
     let before = Artifact::open(&reference)?;
     // Nobody can put other bytes behind a digest, so whoever names one needs no signature.
-    if !matches!(reference.which, Which::Digest(_)) {
+    if !matches!(reference.selector, VersionSelector::Digest(_)) {
         // The policy may have demanded other statements at that time.
-        let trust = Trust {
+        let trust = TrustPolicy {
             workspace: Some(artifact.name().to_owned()),
             ..trust.clone().any_statement()
         };
@@ -44,7 +44,7 @@ pub(crate) fn open(
             );
             return Err(CommandError::problems(message)
                 .hint(format!("if its key has expired, sign it again: `runi artifact sign {reference}`"))
-                .hint(format!("if you know that it is yours, name its digest: `--against {}@{}`", against.place, before.digest()))
+                .hint(format!("if you know that it is yours, name its digest: `--against {}@{}`", against.location, before.digest()))
                 .hint("if it is not yours, name your last version with `--against`, and find out who can write to the registry")
                 .explained(NOT_VERIFIED.id));
         }
@@ -66,9 +66,9 @@ pub(crate) fn open(
 
 /// As [`open`], for the value of `--against`, which must exist.
 pub(crate) fn named(
-    against: &Reference,
+    against: &ArtifactReference,
     artifact: &Artifact,
-    trust: &Trust,
+    trust: &TrustPolicy,
 ) -> Result<Artifact, CommandError> {
     open(against, artifact, trust)?.ok_or_else(|| {
         CommandError::usage(format!("`{against}` has no earlier version"))

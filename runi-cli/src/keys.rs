@@ -7,7 +7,7 @@ use crate::error::CommandError;
 use crate::files;
 use runi_lang::workspace::manifest::{Identity, Manifest, Purpose, Sigstore, TrustedKey};
 use runi_model::diagnostics::artifacts::UNUSABLE_KEY;
-use runi_sbom::{IdentitySigner, PublicKey, Signer, SigningKey};
+use runi_sbom::{ArtifactSigner, IdentitySigner, PublicKey, SigningKey};
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
@@ -55,7 +55,7 @@ pub(crate) fn load(
     option: &str,
     purpose: Purpose,
     settings: &Manifest,
-) -> Result<(String, Signer), CommandError> {
+) -> Result<(String, ArtifactSigner), CommandError> {
     let found = find(name, option, purpose, settings)?;
     let owner = settings.keys.get(&found.0).map(|key| &key.owner);
     // A key can have several names, and the strictest entry counts.
@@ -77,7 +77,7 @@ fn find(
     option: &str,
     purpose: Purpose,
     settings: &Manifest,
-) -> Result<(String, Signer), CommandError> {
+) -> Result<(String, ArtifactSigner), CommandError> {
     let trusted = &settings.keys;
     if let Some((name, identity)) =
         name.and_then(|name| Some((name, trusted.get(name)?.identity()?)))
@@ -91,7 +91,7 @@ fn find(
             trusted.public() == Some(&public) && name.is_none_or(|name| *known == name)
         });
         return match known {
-            Some((name, _)) => Ok((name.clone(), Signer::Key(key))),
+            Some((name, _)) => Ok((name.clone(), ArtifactSigner::Key(key))),
             None => Err(unusable(format!(
                 "`{KEY_VARIABLE}` holds a key that `Runi.toml` does not trust"
             ))
@@ -116,12 +116,12 @@ fn find(
     let pem = std::fs::read_to_string(&path).map_err(CommandError::io("read", &path))?;
     Ok((
         name.clone(),
-        Signer::Key(read(&Zeroizing::new(pem), &name)?),
+        ArtifactSigner::Key(read(&Zeroizing::new(pem), &name)?),
     ))
 }
 
 /// Signs with the identity that this machine has.
-fn login(identity: &Identity, settings: &Manifest) -> Result<Signer, CommandError> {
+fn login(identity: &Identity, settings: &Manifest) -> Result<ArtifactSigner, CommandError> {
     let read = |path: &Option<String>| {
         path.as_ref()
             .map(|path| files::read(Path::new(path)))
@@ -131,7 +131,7 @@ fn login(identity: &Identity, settings: &Manifest) -> Result<Signer, CommandErro
         trusted_root,
         signing_config,
     } = &settings.sigstore;
-    Ok(Signer::Identity(IdentitySigner::new(
+    Ok(ArtifactSigner::Identity(IdentitySigner::new(
         identity.clone(),
         read(signing_config)?.as_deref(),
         read(trusted_root)?,

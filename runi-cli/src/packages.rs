@@ -7,18 +7,18 @@ use crate::shell::{Shell, Tone};
 use runi_lang::workspace::manifest::{PackageSource, Purpose};
 use runi_model::diagnostics::artifacts::{NOT_VERIFIED, PACKAGE_CHANGED};
 use runi_package::{FetchedPackage, PackageError};
-use runi_sbom::Trust;
+use runi_sbom::TrustPolicy;
 
 /// The policy to verify `source` against. `None` for Git sources, or if no keys are trusted.
 pub(crate) fn trust(
     source: &PackageSource,
     global: &Global,
-) -> Result<Option<Trust>, CommandError> {
+) -> Result<Option<TrustPolicy>, CommandError> {
     if matches!(source, PackageSource::Git { .. }) {
         return Ok(None);
     }
 
-    let trust = Trust {
+    let trust = TrustPolicy {
         workspace: None,
         purpose: Purpose::Packages,
         ..artifact::trust(None, global)?

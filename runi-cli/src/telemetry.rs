@@ -10,8 +10,9 @@ use runi_model::name::slug;
 use runi_model::record::RunRecord;
 use runi_telemetry::metrics::Metrics;
 use runi_telemetry::{
-    Attempt, Cause, Delivery, OwnPlace, Places, Run, Scenario, Settings, Slice, Telemetry, Totals,
-    TraceParent, Work,
+    AttemptTelemetry, DatasetNamer, DeliveryStats, EndCause, EnvironmentOutputs, RunTelemetry,
+    ScenarioLabels, ScenarioTotals, SliceTelemetry, Telemetry, TelemetrySettings, TraceParent,
+    WorkSummary,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -28,8 +29,8 @@ const MAX_TOTALS: usize = 1 << 20;
 const REPORT: Duration = Duration::from_secs(60);
 
 /// Reads the environment variables, and names the wrong ones.
-pub(crate) fn settings(shell: &Shell) -> Settings {
-    let settings = Settings::from_environment();
+pub(crate) fn settings(shell: &Shell) -> TelemetrySettings {
+    let settings = TelemetrySettings::from_environment();
     settings
         .problems
         .iter()
@@ -37,8 +38,8 @@ pub(crate) fn settings(shell: &Shell) -> Settings {
     settings
 }
 
-fn report(delivery: &Delivery, shell: &Shell) {
-    let Delivery {
+fn report(delivery: &DeliveryStats, shell: &Shell) {
+    let DeliveryStats {
         signal,
         receiver,
         dropped,
@@ -82,7 +83,7 @@ pub(crate) struct Exports<'a> {
     /// Those for all intervals.
     pipelines: &'a [Pipeline],
     workspace: String,
-    places: Places,
+    places: DatasetNamer,
     parent: Option<TraceParent>,
     metrics_file: Option<PathBuf>,
     wants_metrics: bool,
@@ -95,7 +96,7 @@ pub(crate) struct Exports<'a> {
 
 /// A run whose end is not told yet. Only the next event says whether another attempt follows.
 struct OpenRun<'a> {
-    run: Run,
+    run: RunTelemetry,
     pipeline: &'a Pipeline,
     /// When its latest attempt has started, and the CPU time of this process then. `None` while it waits for another one.
     attempt: Option<(SystemTime, Option<u64>)>,
@@ -109,7 +110,7 @@ impl<'a> Exports<'a> {
         shell: &'a Shell,
     ) -> Self {
         let settings = settings(shell);
-        let own = workspace::own_place(workspace).map(|own| OwnPlace {
+        let own = workspace::own_place(workspace).map(|own| EnvironmentOutputs {
             path: own.path,
             environment: own.environment,
         });
@@ -117,7 +118,7 @@ impl<'a> Exports<'a> {
             shell,
             pipelines,
             workspace: workspace.manifest().name.clone(),
-            places: Places {
+            places: DatasetNamer {
                 root: std::path::absolute(root).unwrap_or_else(|_| root.to_owned()),
                 own,
             },
@@ -172,7 +173,7 @@ impl<'a> Exports<'a> {
         };
         let last = attempt.and(run.attempts.last());
         let (cause, now) = (
-            last.map_or(Cause::Cancelled, |last| last.cause),
+            last.map_or(EndCause::Cancelled, |last| last.cause),
             SystemTime::now(),
         );
         // The receivers answer while the totals are stored.
@@ -210,7 +211,7 @@ impl<'a> Exports<'a> {
         else {
             return;
         };
-        let scenario = Scenario {
+        let scenario = ScenarioLabels {
             herd: pipeline
                 .herd
                 .clone()
@@ -219,8 +220,11 @@ impl<'a> Exports<'a> {
             environment: pipeline.environment.clone(),
             name: name.to_owned(),
         };
-        let (created, work) = (SystemTime::now(), Work::of(pipeline, &self.places, None));
-        let run = Run {
+        let (created, work) = (
+            SystemTime::now(),
+            WorkSummary::of(pipeline, &self.places, None),
+        );
+        let run = RunTelemetry {
             id,
             scenario,
             created,
@@ -246,29 +250,34 @@ impl<'a> Exports<'a> {
         else {
             return;
         };
-        let (cause, now) = (record.map_or(Cause::Error, Cause::of), SystemTime::now());
+        let (cause, now) = (
+            record.map_or(EndCause::Error, EndCause::of),
+            SystemTime::now(),
+        );
         // With `--jobs`, a run has begun before it was its turn.
         let duration = Duration::from_millis(record.map_or(0, |record| record.duration_ms));
         let started = now.checked_sub(duration).unwrap_or(now).min(*started);
         run.created = run.created.min(started);
-        let slice = own_cpu().zip(*cpu_before).map(|(after, before)| Slice {
-            cpu_ms: after.saturating_sub(before),
-            peak_memory: own_peak_memory().unwrap_or_default(),
-            ..Slice::default()
-        });
+        let slice = own_cpu()
+            .zip(*cpu_before)
+            .map(|(after, before)| SliceTelemetry {
+                cpu_ms: after.saturating_sub(before),
+                peak_memory: own_peak_memory().unwrap_or_default(),
+                ..SliceTelemetry::default()
+            });
         let duration = now.duration_since(started).unwrap_or_default();
-        run.attempts.push(Attempt {
+        run.attempts.push(AttemptTelemetry {
             agent: String::new(),
             started,
             duration,
             cause,
             slices: slice.into_iter().collect(),
         });
-        run.work = Work::of(pipeline, &self.places, record);
+        run.work = WorkSummary::of(pipeline, &self.places, record);
     }
 
     /// Changes the totals of a scenario. They are stored before they are pushed, so no later command pushes lower counters.
-    fn count(&mut self, run: &Run, add: impl FnOnce(&mut Totals)) {
+    fn count(&mut self, run: &RunTelemetry, add: impl FnOnce(&mut ScenarioTotals)) {
         if !self.wants_metrics {
             return;
         }
@@ -356,7 +365,7 @@ fn cannot_write(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::other(format!("cannot write `{}`: {error}", path.display()))
 }
 
-fn totals_file(scenario: &Scenario) -> String {
+fn totals_file(scenario: &ScenarioLabels) -> String {
     format!(
         "{TOTALS}/{}.{}.json",
         slug(&scenario.environment),
@@ -365,7 +374,7 @@ fn totals_file(scenario: &Scenario) -> String {
 }
 
 /// After a damaged file, counters begin anew. Prometheus expects this of them.
-fn read_totals(root: &Path, file: &str) -> Option<(Scenario, Totals)> {
+fn read_totals(root: &Path, file: &str) -> Option<(ScenarioLabels, ScenarioTotals)> {
     serde_json::from_slice(
         &runi_state::read_file(
             root,

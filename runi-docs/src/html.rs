@@ -1,12 +1,12 @@
-//! Markdown as HTML, with links that work in the site.
+//! Renders Markdown to HTML, and rewrites links for the site.
 
-use crate::page::{Page, parser};
+use crate::page::{DocPage, parser};
 use maud::{Markup, PreEscaped, html};
 use pulldown_cmark::{CodeBlockKind, Event, Tag, TagEnd};
 use regex::Regex;
 use std::sync::LazyLock;
 
-/// The file of the site for a path or an address in `docs`.
+/// Maps a path or link in `docs` to its file in the site.
 pub(crate) fn file_of(address: &str) -> String {
     let address = if address.ends_with('/') {
         format!("{address}README.md")
@@ -18,13 +18,13 @@ pub(crate) fn file_of(address: &str) -> String {
         .replacen(".md", ".html", 1)
 }
 
-/// The way from a page to the top of the site.
-pub(crate) fn top(page: &Page) -> String {
+/// The relative path from a page to the site root.
+pub(crate) fn top(page: &DocPage) -> String {
     "../".repeat(page.path.matches('/').count())
 }
 
 /// A link that leaves `docs` points to the repository. `None` if this build does not know it.
-fn target(page: &Page, link: &str) -> Option<String> {
+fn target(page: &DocPage, link: &str) -> Option<String> {
     match link.strip_prefix(&format!("../{}", top(page))) {
         _ if link.contains("://") => Some(link.to_owned()),
         Some(path) => runi_model::release::file_url(path),
@@ -32,7 +32,7 @@ fn target(page: &Page, link: &str) -> Option<String> {
     }
 }
 
-pub(crate) fn content(page: &Page) -> Markup {
+pub(crate) fn content(page: &DocPage) -> Markup {
     let (mut events, mut sections, mut changed) =
         (parser(&page.markdown), page.sections.iter(), Vec::new());
     while let Some(event) = events.next() {
@@ -90,7 +90,7 @@ pub(crate) fn content(page: &Page) -> Markup {
                 };
                 changed.push(Event::Html(code_block(info, &code).into_string().into()));
             }
-            // A wide table scrolls by itself, also with a keyboard.
+            // Wide tables scroll horizontally, also by keyboard.
             Event::Start(Tag::Table(_)) => changed.extend([
                 Event::Html("<div class=\"table\" tabindex=\"0\">".into()),
                 event,
@@ -99,9 +99,10 @@ pub(crate) fn content(page: &Page) -> Markup {
             event => changed.push(event),
         }
     }
+
     let mut text = String::new();
     pulldown_cmark::html::push_html(&mut text, changed.into_iter());
-    // A screen reader would announce a heading without a text.
+    // A screen reader would announce an empty header cell.
     PreEscaped(text.replace("<th></th>", "<td></td>"))
 }
 
@@ -124,7 +125,7 @@ fn code_block(info: &str, code: &str) -> Markup {
     }
 }
 
-/// The pieces of the code. The name of a group is the class of what it matches.
+/// Splits code into spans. The name of each capture group is a CSS class.
 fn highlighted<'c>(language: &str, code: &'c str) -> Vec<(Option<&'static str>, &'c str)> {
     const RUNI: &str = r#"(?<text>"""[^"]*"""|"[^"\n]*")|(?<comment>(?:^| )# .*)|(?<tag>@\w+)|(?<word>^ *(?:(?:Feature|Scenario|Contract|Step|Examples):|(?:Given|When|Then|And|become)\b))"#;
     const LANGUAGES: [(&[&str], &str); 4] = [
@@ -138,11 +139,13 @@ fn highlighted<'c>(language: &str, code: &'c str) -> Vec<(Option<&'static str>, 
     ];
     static PATTERNS: LazyLock<[Option<Regex>; 4]> =
         LazyLock::new(|| LANGUAGES.map(|(_, pattern)| Regex::new(&format!("(?m){pattern}")).ok()));
+
     let pattern = LANGUAGES
         .iter()
         .zip(&*PATTERNS)
         .find(|((names, _), _)| names.contains(&language))
         .and_then(|(_, pattern)| pattern.as_ref());
+
     let (mut pieces, mut at) = (Vec::new(), 0);
     for groups in pattern
         .into_iter()

@@ -1,10 +1,12 @@
-//! The documentation in `docs`, as a site and for searches. The program contains it, so it needs no network and fits the version.
+//! The user documentation, embedded at build time so that it works offline and matches the binary.
 //!
-//! ```text
-//! page     a document, and its sections
-//! html     Markdown as HTML, with links that work in the site
-//! site     all files of the site; `docs/README.md` is its navigation
-//! search   finds sections; `site.js` does the same in a browser
+//! [`site`] renders `docs` as a static website, with `docs/README.md` as its navigation. [`search`]
+//! and [`read`] serve the same content in a terminal.
+//!
+//! ```
+//! let best = runi_docs::search("E0102")[0];
+//! assert_eq!(best.address, "errors/E0102.md");
+//! assert!(runi_docs::read(&best.address).is_some_and(|markdown| markdown.starts_with("# ")));
 //! ```
 
 mod html;
@@ -12,7 +14,7 @@ mod page;
 mod search;
 mod site;
 
-pub use page::{Section, read};
+pub use page::{DocSection, read};
 pub use search::search;
 pub use site::{START, site};
 

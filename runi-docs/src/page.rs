@@ -1,4 +1,4 @@
-//! A document, and its sections.
+//! Splits documentation pages into sections.
 
 use crate::FILES;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
@@ -6,39 +6,39 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-pub(crate) struct Page {
+pub(crate) struct DocPage {
     /// Such as `errors/E0102.md`.
     pub(crate) path: &'static str,
     pub(crate) markdown: String,
-    pub(crate) sections: Vec<Section>,
+    pub(crate) sections: Vec<DocSection>,
 }
 
 /// A heading, with the text up to the next one.
 #[derive(Debug, Serialize)]
-pub struct Section {
+pub struct DocSection {
     /// Such as `streams.md#sources`, or only the page for its first section.
     pub address: String,
     /// The title of its page.
     pub page: String,
     pub heading: String,
-    /// Without markup, in one line.
+    /// Plain text on one line.
     pub text: String,
     /// 1 for the title of a page.
     #[serde(skip)]
     pub(crate) level: usize,
     #[serde(skip)]
     pub(crate) anchor: String,
-    /// In the Markdown of its page.
+    /// The byte offset in the page's Markdown.
     #[serde(skip)]
     start: usize,
 }
 
-pub(crate) static PAGES: LazyLock<Vec<Page>> = LazyLock::new(|| {
+pub(crate) static PAGES: LazyLock<Vec<DocPage>> = LazyLock::new(|| {
     let documents = FILES.iter().filter(|(path, _)| path.ends_with(".md"));
-    let mut pages: Vec<Page> = documents
-        .map(|(path, bytes)| Page::new(path, String::from_utf8_lossy(bytes).into_owned()))
+    let mut pages: Vec<DocPage> = documents
+        .map(|(path, bytes)| DocPage::new(path, String::from_utf8_lossy(bytes).into_owned()))
         .collect();
-    // GitHub lists a directory by itself.
+    // `docs/errors` has no index page of its own.
     let errors = pages.iter().filter_map(|page| {
         Some(format!(
             "- [{}]({})\n",
@@ -50,7 +50,7 @@ pub(crate) static PAGES: LazyLock<Vec<Page>> = LazyLock::new(|| {
         "# Error codes\n\n`runi explain CODE` prints these pages, too.\n\n{}",
         errors.collect::<String>()
     );
-    pages.push(Page::new("errors/README.md", list));
+    pages.push(DocPage::new("errors/README.md", list));
     pages
 });
 
@@ -58,14 +58,14 @@ pub(crate) fn parser(markdown: &str) -> Parser<'_> {
     Parser::new_ext(markdown, Options::ENABLE_TABLES)
 }
 
-impl Page {
+impl DocPage {
     fn new(path: &'static str, markdown: String) -> Self {
-        let (mut sections, mut in_heading) = (Vec::<Section>::new(), false);
+        let (mut sections, mut in_heading) = (Vec::<DocSection>::new(), false);
         for (event, range) in parser(&markdown).into_offset_iter() {
             match (event, sections.last_mut()) {
                 (Event::Start(Tag::Heading { level, .. }), _) => {
                     let [address, page, heading, text, anchor] = Default::default();
-                    sections.push(Section {
+                    sections.push(DocSection {
                         address,
                         page,
                         heading,
@@ -88,6 +88,7 @@ impl Page {
                 _ => {}
             }
         }
+
         let (title, mut taken) = (
             sections
                 .first()
@@ -109,6 +110,7 @@ impl Page {
                 .collect::<Vec<_>>()
                 .join(" ");
         }
+
         Self {
             path,
             markdown,
@@ -139,7 +141,7 @@ fn anchor(heading: &str, taken: &mut BTreeMap<String, usize>) -> String {
     }
 }
 
-/// The Markdown of the section with this [`Section::address`], and of those below it.
+/// The Markdown of the section at this [`DocSection::address`], including its subsections.
 #[must_use]
 pub fn read(address: &str) -> Option<&'static str> {
     let page = PAGES

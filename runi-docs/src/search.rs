@@ -1,11 +1,12 @@
-//! Finds sections. `site.js` does the same in a browser, and `tests/oracles/dashboard` compares both.
+//! Finds sections. `site.js` does the same in a browser, and `tests/oracles/dashboard` compares
+//! both.
 
-use crate::page::{PAGES, Section};
+use crate::page::{DocSection, PAGES};
 use std::cmp::Reverse;
 
-/// The sections that have all words, the best ones first.
+/// The sections that contain all of the words, best match first.
 #[must_use]
-pub fn search(words: &str) -> Vec<&'static Section> {
+pub fn search(words: &str) -> Vec<&'static DocSection> {
     let words = words.to_lowercase();
     let stems: Vec<&str> = words.split_whitespace().map(stem).collect();
     let sections = PAGES
@@ -28,7 +29,7 @@ fn stem(word: &str) -> &str {
         .unwrap_or(word)
 }
 
-fn score(section: &Section, stems: &[&str]) -> Option<usize> {
+fn score(section: &DocSection, stems: &[&str]) -> Option<usize> {
     let [page, heading, text] =
         [&section.page, &section.heading, &section.text].map(|text| text.to_lowercase());
     let of = |stem: &&str| {
@@ -43,8 +44,8 @@ fn score(section: &Section, stems: &[&str]) -> Option<usize> {
     Some(sum * weight(section))
 }
 
-/// Guides answer more questions than the pages about one error, one rule or one decision.
-pub(crate) fn weight(section: &Section) -> usize {
+/// Ranks guides above pages about one error, rule or decision.
+pub(crate) fn weight(section: &DocSection) -> usize {
     match section.address.split_inclusive(['/', '#']).next() {
         Some("adr/") => 1,
         Some("errors/" | "compatibility.md#") => 3,

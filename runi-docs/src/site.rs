@@ -1,8 +1,8 @@
-//! All files of the site. They work on any web server, and without one.
+//! Generates the static site, which works from any web server or from disk.
 
 use crate::FILES;
 use crate::html::{content, file_of, top};
-use crate::page::{PAGES, Page, parser};
+use crate::page::{DocPage, PAGES, parser};
 use crate::search::weight;
 use maud::{DOCTYPE, html};
 use pulldown_cmark::{Event, Tag, TagEnd};
@@ -12,13 +12,13 @@ use serde_json::{Value, json};
 pub const START: &str = "index.html";
 
 /// A heading of `docs/README.md`, with the first link of each item below it.
-struct Chapter {
+struct NavChapter {
     title: String,
     /// The file and the text.
     links: Vec<(String, String)>,
 }
 
-/// The files by their paths. The same program always returns the same bytes.
+/// The path and contents of each file. The output is deterministic.
 #[must_use]
 pub fn site() -> Vec<(String, Vec<u8>)> {
     let chapters = chapters();
@@ -42,7 +42,7 @@ pub fn site() -> Vec<(String, Vec<u8>)> {
         .collect()
 }
 
-/// A script, because a browser does not let a page on the disk read other files.
+/// The search index. It is a script, because `file:` pages cannot fetch other files.
 fn sections() -> String {
     let all = PAGES.iter().flat_map(|page| &page.sections);
     let all: Value = all
@@ -59,12 +59,12 @@ fn sections() -> String {
     format!("window.sections = {all};\n")
 }
 
-fn chapters() -> Vec<Chapter> {
+fn chapters() -> Vec<NavChapter> {
     let markdown = PAGES
         .iter()
         .find(|page| page.path == "README.md")
         .map_or("", |page| &page.markdown);
-    let (mut events, mut chapters) = (parser(markdown).peekable(), Vec::<Chapter>::new());
+    let (mut events, mut chapters) = (parser(markdown).peekable(), Vec::<NavChapter>::new());
     let text = |events: &mut dyn Iterator<Item = Event<'_>>| -> String {
         let inside = events
             .take_while(|event| !matches!(event, Event::End(TagEnd::Link | TagEnd::Heading(_))));
@@ -78,9 +78,10 @@ fn chapters() -> Vec<Chapter> {
             })
             .collect()
     };
+
     while let Some(event) = events.next() {
         match (event, events.peek(), chapters.last_mut()) {
-            (Event::Start(Tag::Heading { .. }), ..) => chapters.push(Chapter {
+            (Event::Start(Tag::Heading { .. }), ..) => chapters.push(NavChapter {
                 title: text(&mut events),
                 links: Vec::new(),
             }),
@@ -94,17 +95,19 @@ fn chapters() -> Vec<Chapter> {
             _ => {}
         }
     }
+
     chapters.retain(|chapter| !chapter.links.is_empty());
     chapters
 }
 
-fn render(page: &Page, chapters: &[Chapter]) -> String {
+fn render(page: &DocPage, chapters: &[NavChapter]) -> String {
     let (top, own) = (top(page), file_of(page.path));
     // A page in a directory belongs to the list of this directory.
     let listed = page.path.split_once('/').map_or_else(
         || own.clone(),
         |(directory, _)| format!("{directory}/{START}"),
     );
+
     let markup = html! {
         (DOCTYPE)
         html lang="en" {

@@ -35,6 +35,7 @@ fn all_links_work_and_all_pages_are_listed() {
         .map(|(file, bytes)| (file, String::from_utf8_lossy(&bytes).into_owned()))
         .collect();
     let pattern = Regex::new(r#"<\w+ [^<>]*?(?:href|src)="([^"]*)""#).unwrap();
+
     let (mut broken, mut listed, mut used) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for (file, html) in site.iter().filter(|(file, _)| file.ends_with(".html")) {
         for (target, anchor) in links(file, html, &pattern) {
@@ -50,6 +51,7 @@ fn all_links_work_and_all_pages_are_listed() {
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
+
     let is_lost = |file: &&String| {
         file.ends_with(".html") && !listed.contains(*file)
             || file.starts_with("images/") && !used.contains(*file)
@@ -59,6 +61,7 @@ fn all_links_work_and_all_pages_are_listed() {
         Vec::<&String>::new(),
         "add a page to `docs/README.md`"
     );
+
     for highlighted in [
         r#""tag">@source<"#,
         r#""word">[vars]<"#,

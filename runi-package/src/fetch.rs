@@ -7,7 +7,9 @@ use runi_lang::workspace::manifest::PackageSource;
 use runi_lang::workspace::package::Package;
 use runi_lang::workspace::{FileTree, MemoryTree};
 use runi_model::diagnostic::Diagnostic;
-use runi_sbom::{Artifact, Place, Reference, Trust, Which, verify};
+use runi_sbom::{
+    Artifact, ArtifactLocation, ArtifactReference, TrustPolicy, VersionSelector, verify,
+};
 use std::path::Path;
 
 /// Which revision of a package to fetch.
@@ -25,7 +27,7 @@ pub struct Fetcher<'a> {
     /// The workspace directory, against which relative sources are resolved.
     pub root: &'a Path,
     /// The keys and policy that artifacts must satisfy. `None` skips signature verification.
-    pub trust: Option<Trust>,
+    pub trust: Option<TrustPolicy>,
     /// Whether to reject sources that need the network.
     pub offline: bool,
 }
@@ -163,11 +165,11 @@ impl Fetcher<'_> {
         digest: Option<&str>,
     ) -> Result<SourceSnapshot, PackageError> {
         let mut reference = reference
-            .parse::<Reference>()
+            .parse::<ArtifactReference>()
             .map_err(PackageError::invalid_reference(reference))?
             .relative_to(self.root);
         if let Some(digest) = digest {
-            reference.which = Which::Digest(
+            reference.selector = VersionSelector::Digest(
                 digest
                     .parse()
                     .map_err(PackageError::invalid_reference(digest))?,
@@ -207,7 +209,7 @@ fn needs_network(source: &PackageSource) -> bool {
     match source {
         PackageSource::Git { address, .. } => is_url(address) && !address.starts_with("file:"),
         PackageSource::Artifact(reference) => reference
-            .parse::<Reference>()
-            .is_ok_and(|reference| matches!(reference.place, Place::Registry { .. })),
+            .parse::<ArtifactReference>()
+            .is_ok_and(|reference| matches!(reference.location, ArtifactLocation::Registry { .. })),
     }
 }

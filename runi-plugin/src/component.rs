@@ -1,10 +1,11 @@
-//! WebAssembly components. They get no files, no clock and no random numbers, so the same input gives the same result.
+//! Runs [WebAssembly components](https://component-model.bytecodealliance.org/). They have no file
+//! system, clock or randomness, so calls are deterministic.
 //!
-//! Each call has a new instance. So a function cannot remember a sensitive argument and return it from a call with other arguments, which
-//! the privacy proof relies on.
+//! Each call gets a fresh instance, so a function cannot leak a sensitive argument into a later
+//! call. The privacy proof relies on this.
 
 use crate::runtime::{MAX_ELEMENTS, MAX_MEMORIES, TICK, runtime};
-use crate::{Call, Problem, http, lock};
+use crate::{PluginFailure, PluginRequest, http, lock};
 use cpu_time::ThreadTime;
 use runi_model::ir::Plugin;
 use std::collections::BTreeMap;
@@ -25,11 +26,16 @@ use bindings::runi::plugin::host;
 /// The maximum number of requests in one call.
 const MAX_REQUESTS: usize = 10_000;
 
-/// The machine code of a component. The newest version of each plugin stays in memory.
-pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, Problem> {
-    /// The digest and the code. Each plugin has its own lock, so that a slow compilation delays no other one.
-    type Newest = Arc<Mutex<Option<(String, PluginPre<State>)>>>;
-    static COMPILED: Mutex<BTreeMap<String, Newest>> = Mutex::new(BTreeMap::new());
+/// Compiles a component. The latest version of each plugin is cached in memory.
+pub(crate) fn compiled(
+    plugin: &Plugin,
+    file: &str,
+) -> Result<PluginPre<CallBudget>, PluginFailure> {
+    /// The digest and the code. Each plugin has its own lock, so that a slow compilation delays no
+    /// other one.
+    type CacheSlot = Arc<Mutex<Option<(String, PluginPre<CallBudget>)>>>;
+    static COMPILED: Mutex<BTreeMap<String, CacheSlot>> = Mutex::new(BTreeMap::new());
+
     let newest = Arc::clone(lock(&COMPILED).entry(plugin.name.clone()).or_default());
     let mut compiled = lock(&newest);
     if let Some((_, code)) = compiled
@@ -38,50 +44,55 @@ pub(crate) fn compiled(plugin: &Plugin, file: &str) -> Result<PluginPre<State>, 
     {
         return Ok(code.clone());
     }
-    let refuse = |why: String| Problem::CannotStart {
+
+    let reject = |why: String| PluginFailure::CannotStart {
         why: format!("`{file}` {why}"),
     };
     let bytes = plugin
         .files
         .0
         .get(file)
-        .ok_or_else(|| refuse("is missing".to_owned()))?;
+        .ok_or_else(|| reject("is missing".to_owned()))?;
     if bytes.starts_with(b"\0asm\x01\0") {
-        return Err(refuse(
+        return Err(reject(
             "is a module, and not a component; convert it with `wasm-tools component new`"
                 .to_owned(),
         ));
     }
     if has_too_many_parts(bytes) {
-        return Err(refuse(
+        return Err(reject(
             "has too many nested components or instances".to_owned(),
         ));
     }
+
     let engine = &runtime()?.engine;
     let component = Component::from_binary(engine, bytes)
-        .map_err(|error| refuse(format!("is not a valid component: {error:#}")))?;
+        .map_err(|error| reject(format!("is not a valid component: {error:#}")))?;
     if let Some((name, _)) = component
         .component_type()
         .imports(engine)
         .find(|(name, _)| !name.starts_with("runi:plugin/"))
     {
-        return Err(refuse(format!(
+        return Err(reject(format!(
             "imports `{name}`, which plugins do not get; build it without WASI, for `wasm32-unknown-unknown`"
         )));
     }
+
     let mut linker = Linker::new(engine);
     let code = host::add_to_linker::<_, HasSelf<_>>(&mut linker, |state| state)
         .and_then(|()| PluginPre::new(linker.instantiate_pre(&component)?))
         .map_err(|error| {
-            refuse(format!(
+            reject(format!(
                 "does not have the interface of `plugin.wit`: {error:#}"
             ))
         })?;
+
     *compiled = Some((plugin.digest.clone(), code.clone()));
     Ok(code)
 }
 
-/// The compiler expands nested components, so a few kilobytes could describe billions of instances. Tools make one for each exported interface.
+/// The compiler expands nested components, so a few kilobytes could describe billions of instances.
+/// Tools make one for each exported interface.
 fn has_too_many_parts(bytes: &[u8]) -> bool {
     let (mut components, mut instances) = (0_u32, 0_u32);
     for part in wasmparser::Parser::new(0)
@@ -101,7 +112,11 @@ fn has_too_many_parts(bytes: &[u8]) -> bool {
     components > 12 || instances > 200
 }
 
-pub(crate) fn call(plugin: &Arc<Plugin>, file: &str, call: Call<'_>) -> Result<Vec<u8>, Problem> {
+pub(crate) fn call(
+    plugin: &Arc<Plugin>,
+    file: &str,
+    call: PluginRequest<'_>,
+) -> Result<Vec<u8>, PluginFailure> {
     let (code, started) = (compiled(plugin, file)?, Instant::now());
     loop {
         match attempt(plugin, &code, call, started)? {
@@ -111,23 +126,24 @@ pub(crate) fn call(plugin: &Arc<Plugin>, file: &str, call: Call<'_>) -> Result<V
     }
 }
 
-/// `None` if other calls have all memories, so that this one has not begun.
+/// `None` if the instance pool is exhausted, in which case the call has not started.
 fn attempt(
     plugin: &Arc<Plugin>,
-    code: &PluginPre<State>,
-    call: Call<'_>,
+    code: &PluginPre<CallBudget>,
+    call: PluginRequest<'_>,
     started: Instant,
-) -> Result<Option<Vec<u8>>, Problem> {
+) -> Result<Option<Vec<u8>>, PluginFailure> {
     let (runtime, fuel) = (runtime()?, call.fuel(plugin));
-    let state = State {
+    let state = CallBudget {
         plugin: Arc::clone(plugin),
         requests_left: if call.is_connector { MAX_REQUESTS } else { 0 },
         started,
-        processor_deadline: processor_time().saturating_add(Duration::from_nanos(fuel)),
+        cpu_deadline: cpu_time().saturating_add(Duration::from_nanos(fuel)),
         memory: 0,
-        said: String::new(),
+        message: String::new(),
         exceeded: None,
     };
+
     let mut store = Store::new(&runtime.engine, state);
     store.limiter(|state| state);
     store.set_hostcall_fuel(usize::try_from(plugin.limits.memory).unwrap_or(usize::MAX));
@@ -138,57 +154,63 @@ fn attempt(
             .check_clocks()
             .map(|()| UpdateDeadline::Continue(1))
     });
+
     let result = runtime.with_ticks(|| {
         store.set_fuel(fuel)?;
         code.instantiate(&mut store)?
             .call_call(&mut store, call.name, call.options, call.input)
     });
     let is_late = store.data().time_left().is_zero();
-    let State { said, exceeded, .. } = store.into_data();
+    let CallBudget {
+        message, exceeded, ..
+    } = store.into_data();
+
     match result {
-        Ok(answer) => answer.map(Some).map_err(|said| Problem::Refused { said }),
+        Ok(response) => response
+            .map(Some)
+            .map_err(|message| PluginFailure::Rejected { message }),
         Err(error) if error.is::<PoolConcurrencyLimitError>() => {
             if is_late {
-                Err(Problem::Timeout)
+                Err(PluginFailure::Timeout)
             } else {
                 Ok(None)
             }
         }
         Err(error) => Err(
             exceeded.unwrap_or_else(|| match error.downcast_ref::<Trap>() {
-                Some(Trap::OutOfFuel) => Problem::Fuel,
-                Some(trap) => Problem::Failed {
+                Some(Trap::OutOfFuel) => PluginFailure::Fuel,
+                Some(trap) => PluginFailure::Failed {
                     how: trap.to_string(),
-                    said,
+                    message,
                 },
-                None => Problem::Failed {
+                None => PluginFailure::Failed {
                     how: "it has broken the rules of components".to_owned(),
-                    said: error.root_cause().to_string(),
+                    message: error.root_cause().to_string(),
                 },
             }),
         ),
     }
 }
 
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     ThreadTime::try_now().map_or(Duration::ZERO, |now| now.as_duration())
 }
 
-/// What one call has used.
-pub(crate) struct State {
+/// The resource accounting of one call.
+pub(crate) struct CallBudget {
     plugin: Arc<Plugin>,
     requests_left: usize,
     started: Instant,
-    /// One instruction can fill gigabytes, so the fuel also limits the time on a processor.
-    processor_deadline: Duration,
+    /// A single instruction can fill gigabytes, so fuel also limits CPU time.
+    cpu_deadline: Duration,
     /// The size of all memories and tables, in bytes.
     memory: u64,
-    said: String,
-    exceeded: Option<Problem>,
+    message: String,
+    exceeded: Option<PluginFailure>,
 }
 
-impl State {
-    fn stop<T>(&mut self, limit: Problem) -> wasmtime::Result<T> {
+impl CallBudget {
+    fn stop<T>(&mut self, limit: PluginFailure) -> wasmtime::Result<T> {
         self.exceeded = Some(limit);
         Err(wasmtime::format_err!("the plugin exceeds a limit"))
     }
@@ -198,24 +220,26 @@ impl State {
     }
 
     fn check_clocks(&mut self) -> wasmtime::Result<()> {
-        match () {
-            () if processor_time() > self.processor_deadline => self.stop(Problem::Fuel),
-            () if self.time_left().is_zero() => self.stop(Problem::Timeout),
-            () => Ok(()),
+        if cpu_time() > self.cpu_deadline {
+            return self.stop(PluginFailure::Fuel);
         }
+        if self.time_left().is_zero() {
+            return self.stop(PluginFailure::Timeout);
+        }
+        Ok(())
     }
 
     fn grow(&mut self, bytes: usize) -> wasmtime::Result<bool> {
         self.memory = self.memory.saturating_add(bytes as u64);
         if self.memory > self.plugin.limits.memory {
-            self.stop(Problem::Memory)
+            self.stop(PluginFailure::Memory)
         } else {
             Ok(true)
         }
     }
 }
 
-impl ResourceLimiter for State {
+impl ResourceLimiter for CallBudget {
     fn memory_growing(
         &mut self,
         current: usize,
@@ -246,7 +270,7 @@ impl ResourceLimiter for State {
     }
 }
 
-impl host::Host for State {
+impl host::Host for CallBudget {
     fn fetch(
         &mut self,
         request: host::Request,
@@ -259,11 +283,12 @@ impl host::Host for State {
         self.requests_left = left;
         let response = http::fetch(&self.plugin, request, self.time_left());
         self.check_clocks()?;
-        Ok(response)
+        // The WIT interface passes errors to the guest as strings.
+        Ok(response.map_err(|error| error.to_string()))
     }
 
     fn log(&mut self, message: String) -> wasmtime::Result<()> {
-        self.said = message;
+        self.message = message;
         Ok(())
     }
 }

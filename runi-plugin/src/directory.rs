@@ -1,4 +1,4 @@
-//! The temporary directory of a program.
+//! The temporary working directory of a plugin process.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -11,14 +11,14 @@ const PREFIX: &str = "runi-plugin-";
 /// The file that is locked while the directory is in use. No file of a plugin begins with a dot.
 const LOCK: &str = ".lock";
 
-/// Dropping it removes it. If Runi is killed before, a later run does this.
+/// Removed on drop, or by a later run if Runi is killed.
 #[derive(Debug)]
-pub(crate) struct Directory {
+pub(crate) struct PluginDirectory {
     _lock: File,
     directory: TempDir,
 }
 
-impl Directory {
+impl PluginDirectory {
     pub(crate) fn create() -> io::Result<Self> {
         static SWEPT: Once = Once::new();
         SWEPT.call_once(sweep);
@@ -50,7 +50,7 @@ impl Directory {
     }
 }
 
-/// Removes the directories that nobody uses. A new one may not be locked yet.
+/// Removes orphaned directories. Recent ones are kept, because they may not be locked yet.
 fn sweep() {
     let entries = std::fs::read_dir(std::env::temp_dir())
         .into_iter()

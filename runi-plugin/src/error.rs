@@ -1,4 +1,4 @@
-//! Why a call of a plugin has no result.
+//! Errors from plugin calls.
 
 use crate::ALLOW_PLUGINS;
 use runi_model::diagnostics::plugins::{
@@ -10,14 +10,14 @@ use runi_model::text;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The maximum number of characters that an error shows of the words of a plugin.
-const MAX_SAID: usize = 400;
+/// The maximum number of characters quoted from a plugin's message.
+const MAX_MESSAGE: usize = 400;
 
 const NO_WASM: MissingFeature = MissingFeature::new("wasm", "WebAssembly plugins");
 
-/// `said` is what the plugin itself has said. It may quote its input.
+/// Why a call failed. `message` comes from the plugin, and may quote its input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Problem {
+pub enum PluginFailure {
     NotAllowed,
     /// The plugin is a component, and this build lacks the `wasm` feature.
     WasmDisabled,
@@ -25,14 +25,14 @@ pub enum Problem {
     CannotStart {
         why: String,
     },
-    /// It has returned an error.
-    Refused {
-        said: String,
+    /// The plugin rejected its input.
+    Rejected {
+        message: String,
     },
-    /// It has trapped, crashed or ended. `how` is a phrase without values.
+    /// The plugin trapped, crashed or exited. `how` contains no row values.
     Failed {
         how: String,
-        said: String,
+        message: String,
     },
     Memory,
     Fuel,
@@ -43,21 +43,22 @@ pub enum Problem {
     },
 }
 
-/// Its text has the words of the plugin only after [`PluginError::revealed`], because they may contain sensitive values.
+/// A failed plugin call. The plugin's own message may contain sensitive values, so it is only
+/// displayed after [`PluginError::revealed`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub struct PluginError {
     plugin: Box<str>,
     /// Empty before the first call.
     call: Box<str>,
     limits: PluginLimits,
-    pub problem: Problem,
+    pub problem: PluginFailure,
     is_revealed: bool,
     pub(crate) is_connector: bool,
 }
 
 impl PluginError {
     #[must_use]
-    pub fn new(plugin: &Plugin, call: &str, problem: Problem) -> Self {
+    pub fn new(plugin: &Plugin, call: &str, problem: PluginFailure) -> Self {
         Self {
             plugin: plugin.name.as_str().into(),
             call: call.into(),
@@ -68,7 +69,7 @@ impl PluginError {
         }
     }
 
-    /// For a run without sensitive values.
+    /// Shows the plugin's message. Only for runs without sensitive values.
     #[must_use]
     pub fn revealed(self) -> Self {
         Self {
@@ -77,12 +78,13 @@ impl PluginError {
         }
     }
 
-    /// Removes a secret from the words of the plugin. These may have escaped some of its characters, so its parts are removed, too.
+    /// Redacts a secret from the plugin's message. Its alphanumeric parts are redacted too, in case
+    /// the plugin escaped the rest.
     #[must_use]
     pub fn without(mut self, secret: &str) -> Self {
         let texts = match &mut self.problem {
-            Problem::Refused { said } => vec![said],
-            Problem::Failed { how, said } => vec![how, said],
+            PluginFailure::Rejected { message } => vec![message],
+            PluginFailure::Failed { how, message } => vec![how, message],
             _ => Vec::new(),
         };
         let parts = secret
@@ -105,47 +107,49 @@ impl PluginError {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self.problem {
-            Problem::NotAllowed => PLUGIN_NOT_ALLOWED.id,
-            Problem::WasmDisabled => NO_WASM.code(),
-            Problem::CannotStart { .. } | Problem::Refused { .. } | Problem::Failed { .. } => {
-                PLUGIN_FAILED.id
-            }
-            Problem::Memory | Problem::Fuel | Problem::Timeout => PLUGIN_LIMIT.id,
-            Problem::WrongResult { .. } => PLUGIN_RESULT.id,
+            PluginFailure::NotAllowed => PLUGIN_NOT_ALLOWED.id,
+            PluginFailure::WasmDisabled => NO_WASM.code(),
+            PluginFailure::CannotStart { .. }
+            | PluginFailure::Rejected { .. }
+            | PluginFailure::Failed { .. } => PLUGIN_FAILED.id,
+            PluginFailure::Memory | PluginFailure::Fuel | PluginFailure::Timeout => PLUGIN_LIMIT.id,
+            PluginFailure::WrongResult { .. } => PLUGIN_RESULT.id,
         }
     }
 
-    /// Whether the machine has to change, and not the workspace or its data.
+    /// Whether the cause is in the environment, rather than in the workspace or its data.
     #[must_use]
     pub fn is_environmental(&self) -> bool {
         match self.problem {
-            // A service may answer later, so `@retry` has to apply.
-            Problem::Refused { .. } | Problem::Failed { .. } => self.is_connector,
-            Problem::NotAllowed
-            | Problem::WasmDisabled
-            | Problem::CannotStart { .. }
-            | Problem::Timeout => true,
-            Problem::Memory | Problem::Fuel | Problem::WrongResult { .. } => false,
+            // The remote service may recover, so `@retry` applies.
+            PluginFailure::Rejected { .. } | PluginFailure::Failed { .. } => self.is_connector,
+            PluginFailure::NotAllowed
+            | PluginFailure::WasmDisabled
+            | PluginFailure::CannotStart { .. }
+            | PluginFailure::Timeout => true,
+            PluginFailure::Memory | PluginFailure::Fuel | PluginFailure::WrongResult { .. } => {
+                false
+            }
         }
     }
 
-    fn said(&self, said: &str) -> String {
-        match one_line(said) {
-            said if said.is_empty() => said,
-            said if self.is_revealed => format!(": {said}"),
+    fn message(&self, message: &str) -> String {
+        match one_line(message) {
+            message if message.is_empty() => message,
+            message if self.is_revealed => format!(": {message}"),
             _ => "; its message is hidden, because it may have sensitive values".to_owned(),
         }
     }
 }
 
-/// The start of a text of a plugin, without anything that would control a terminal.
+/// Truncates a plugin's message, and strips terminal control characters.
 pub(crate) fn one_line(text: &str) -> String {
     let words: Vec<&str> = text
         .split(|c: char| c.is_whitespace() || c.is_control())
         .filter(|word| !word.is_empty())
-        .take(MAX_SAID)
+        .take(MAX_MESSAGE)
         .collect();
-    words.join(" ").chars().take(MAX_SAID).collect()
+    words.join(" ").chars().take(MAX_MESSAGE).collect()
 }
 
 impl fmt::Display for PluginError {
@@ -159,29 +163,34 @@ impl fmt::Display for PluginError {
         if !call.is_empty()
             && !matches!(
                 self.problem,
-                Problem::NotAllowed | Problem::WasmDisabled | Problem::CannotStart { .. }
+                PluginFailure::NotAllowed
+                    | PluginFailure::WasmDisabled
+                    | PluginFailure::CannotStart { .. }
             )
         {
             write!(f, "`{call}` of ")?;
         }
         write!(f, "plugin `{plugin}` ")?;
+
         let allow = |setting: String| {
             format!(
                 "correct the plugin, or write `{setting}` under `[plugins.{plugin}]` in `Runi.toml`"
             )
         };
         match &self.problem {
-            Problem::NotAllowed => write!(
+            PluginFailure::NotAllowed => write!(
                 f,
                 "is a program, which can do everything that you can; if you trust it, allow it with `export {ALLOW_PLUGINS}={plugin}`"
             ),
-            Problem::WasmDisabled => write!(f, "cannot start: {NO_WASM}"),
-            Problem::CannotStart { why } => write!(f, "cannot start: {}", one_line(why)),
-            Problem::Refused { said } => write!(f, "has returned an error{}", self.said(said)),
-            Problem::Failed { how, said } => {
-                write!(f, "has failed ({}){}", one_line(how), self.said(said))
+            PluginFailure::WasmDisabled => write!(f, "cannot start: {NO_WASM}"),
+            PluginFailure::CannotStart { why } => write!(f, "cannot start: {}", one_line(why)),
+            PluginFailure::Rejected { message } => {
+                write!(f, "has returned an error{}", self.message(message))
             }
-            Problem::Memory => {
+            PluginFailure::Failed { how, message } => {
+                write!(f, "has failed ({}){}", one_line(how), self.message(message))
+            }
+            PluginFailure::Memory => {
                 let more = allow(format!(
                     "memory = \"{}MiB\"",
                     limits.memory.div_ceil(1 << 19)
@@ -192,19 +201,19 @@ impl fmt::Display for PluginError {
                     text::bytes(limits.memory)
                 )
             }
-            Problem::Fuel => write!(
+            PluginFailure::Fuel => write!(
                 f,
                 "has used up its fuel; {}",
                 allow(format!("fuel = {}", limits.fuel.saturating_mul(10)))
             ),
-            Problem::Timeout => {
+            PluginFailure::Timeout => {
                 let more = allow(format!(
                     "timeout = \"{}s\"",
                     limits.timeout.ms.div_ceil(100)
                 ));
                 write!(f, "has not answered within {}; {more}", limits.timeout)
             }
-            Problem::WrongResult { what } => write!(
+            PluginFailure::WrongResult { what } => write!(
                 f,
                 "has returned {}; correct the plugin or its `Plugin.toml`",
                 one_line(what)

@@ -1,4 +1,4 @@
-//! The requests of a component. They reach only the hosts that the workspace names.
+//! Outgoing HTTP requests from components, restricted to the hosts that the workspace allows.
 
 use crate::component::bindings::runi::plugin::host::{Request, Response};
 use runi_http::ClientBuilder;
@@ -7,17 +7,26 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use ureq::Agent;
 
-/// Headers with which a request could reach another site on the same server, or contain a second request.
+/// Headers that would allow domain fronting or request smuggling.
 const RESERVED: [&str; 3] = ["host", "content-length", "transfer-encoding"];
 
 /// A redirect could lead to any host, so the plugin has to follow it itself.
 static AGENT: LazyLock<Agent> = LazyLock::new(|| ClientBuilder::default().blocking());
 
+/// Why a request got no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    #[error("`{host}` is not among the `hosts` of `[plugins.{plugin}]` in `Runi.toml`")]
+    HostNotAllowed { host: String, plugin: String },
+    #[error(transparent)]
+    Transport(#[from] ureq::Error),
+}
+
 pub(crate) fn fetch(
     plugin: &Plugin,
     request: Request,
     timeout: Duration,
-) -> Result<Response, String> {
+) -> Result<Response, FetchError> {
     let is_at = |host: &String| {
         request
             .url
@@ -26,12 +35,12 @@ pub(crate) fn fetch(
     };
     if !plugin.hosts.iter().any(is_at) {
         let host: Vec<&str> = request.url.split(['/', '?']).take(3).collect();
-        return Err(format!(
-            "`{}` is not among the `hosts` of `[plugins.{}]` in `Runi.toml`",
-            host.join("/"),
-            plugin.name
-        ));
+        return Err(FetchError::HostNotAllowed {
+            host: host.join("/"),
+            plugin: plugin.name.clone(),
+        });
     }
+
     let mut builder = ureq::http::Request::builder()
         .method(request.method.as_str())
         .uri(&request.url);
@@ -47,7 +56,8 @@ pub(crate) fn fetch(
     } else {
         send(builder.body(request.body), timeout)
     };
-    let (head, body) = sent.map_err(|error| error.to_string())?.into_parts();
+
+    let (head, body) = sent?.into_parts();
     let headers = head.headers.iter().map(|(name, value)| {
         (
             name.to_string(),
@@ -57,8 +67,7 @@ pub(crate) fn fetch(
     let body = body
         .into_with_config()
         .limit(plugin.limits.memory)
-        .read_to_vec()
-        .map_err(|error| error.to_string())?;
+        .read_to_vec()?;
     Ok(Response {
         status: head.status.as_u16(),
         headers: headers.collect(),

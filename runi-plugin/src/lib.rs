@@ -1,15 +1,32 @@
-//! Runs the code of plugins within their limits. A call takes bytes and returns bytes; the engine knows what they mean.
+//! Runs plugins within their limits on memory, fuel and time.
 //!
-//! ```text
-//! component   WebAssembly components, in this process and without any authority
-//! runtime     what all components share: their compiler, their memories and their clock
-//! http        the requests that the connectors of a component may send
-//! process     programs in any language, which the user has to allow
-//! directory   the copy of its files in which a program runs
-//! usage       what a program has used so far
+//! A call takes bytes and returns bytes; the engine decides what they mean. [`PluginHost`] runs two
+//! kinds of plugins:
+//!
+//! - WebAssembly components (the `wasm` feature) are sandboxed in this process. Only connectors can
+//!   send HTTP requests, and only to allowlisted hosts.
+//! - Subprocesses can be written in any language. They are not sandboxed, so the user must opt in
+//!   with [`ALLOW_PLUGINS`].
+//!
+//! ```
+//! use runi_model::ir::{Plugin, Program};
+//! use runi_plugin::{PluginFailure, PluginHost};
+//!
+//! let plugin = Plugin {
+//!     name: "geocode".to_owned(),
+//!     program: Program::Command(vec!["./geocode".to_owned()]),
+//!     digest: String::new(),
+//!     hosts: Vec::new(),
+//!     limits: Default::default(),
+//!     files: Default::default(),
+//! };
+//!
+//! let error = PluginHost::new(plugin.into()).prepare().unwrap_err();
+//! assert_eq!(error.problem, PluginFailure::NotAllowed);
 //! ```
 //!
-//! `wit/plugin.wit` is the interface of components, and `docs/plugins.md` describes that of programs.
+//! `wit/plugin.wit` is the interface of components, and `docs/plugins.md` describes that of
+//! programs.
 
 #[cfg_attr(not(feature = "wasm"), path = "component_disabled.rs")]
 mod component;
@@ -22,7 +39,7 @@ mod process;
 mod runtime;
 mod usage;
 
-pub use error::{PluginError, Problem};
+pub use error::{PluginError, PluginFailure};
 pub use process::ALLOW_PLUGINS;
 
 use runi_model::ir::{Plugin, Program};
@@ -34,7 +51,7 @@ pub const WIT: &str = include_str!("../wit/plugin.wit");
 
 /// One request to a plugin.
 #[derive(Clone, Copy)]
-pub struct Call<'a> {
+pub struct PluginRequest<'a> {
     /// Such as `initials` or `xml.read`.
     pub name: &'a str,
     pub options: &'a [(String, String)],
@@ -43,7 +60,7 @@ pub struct Call<'a> {
     pub is_connector: bool,
 }
 
-impl Call<'_> {
+impl PluginRequest<'_> {
     /// The fuel grows with the input, so that one setting fits small and large files.
     fn fuel(&self, plugin: &Plugin) -> u64 {
         plugin
@@ -53,15 +70,15 @@ impl Call<'_> {
     }
 }
 
-/// Calls a plugin. Several threads can do this at the same time. Dropping it ends the programs that it has started.
+/// Calls one plugin, from any number of threads. Dropping the host kills its processes.
 #[derive(Debug)]
-pub struct Host {
+pub struct PluginHost {
     plugin: Arc<Plugin>,
-    /// The programs that wait for a call.
-    idle: Mutex<Vec<process::Process>>,
+    /// The pool of idle processes.
+    idle: Mutex<Vec<process::PluginProcess>>,
 }
 
-impl Host {
+impl PluginHost {
     /// Nothing starts before the first call.
     #[must_use]
     pub fn new(plugin: Arc<Plugin>) -> Self {
@@ -71,10 +88,10 @@ impl Host {
         }
     }
 
-    /// Finds out whether the plugin can start.
+    /// Compiles or starts the plugin, to report errors before any rows are read.
     ///
     /// # Errors
-    /// As [`Host::call`].
+    /// As [`PluginHost::call`].
     pub fn prepare(&self) -> Result<(), PluginError> {
         let prepared = match &self.plugin.program {
             Program::Component(file) => component::compiled(&self.plugin, file).map(drop),
@@ -86,14 +103,14 @@ impl Host {
     }
 
     /// # Errors
-    /// When the plugin cannot start, refuses the input, fails, or exceeds a limit.
-    pub fn call(&self, call: Call<'_>) -> Result<Vec<u8>, PluginError> {
+    /// When the plugin cannot start, rejects the input, fails, or exceeds a limit.
+    pub fn call(&self, call: PluginRequest<'_>) -> Result<Vec<u8>, PluginError> {
         let output = match &self.plugin.program {
-            _ if call.input.len() as u64 > self.plugin.limits.memory => Err(Problem::Memory),
+            _ if call.input.len() as u64 > self.plugin.limits.memory => Err(PluginFailure::Memory),
             Program::Component(file) => component::call(&self.plugin, file, call),
             Program::Command(command) => self.process(command).and_then(|mut process| {
                 let output = process.call(&self.plugin, call);
-                if matches!(output, Ok(_) | Err(Problem::Refused { .. })) {
+                if matches!(output, Ok(_) | Err(PluginFailure::Rejected { .. })) {
                     lock(&self.idle).push(process);
                 }
                 output
@@ -106,8 +123,8 @@ impl Host {
         })
     }
 
-    fn process(&self, command: &[String]) -> Result<process::Process, Problem> {
+    fn process(&self, command: &[String]) -> Result<process::PluginProcess, PluginFailure> {
         let idle = lock(&self.idle).pop();
-        idle.map_or_else(|| process::Process::start(&self.plugin, command), Ok)
+        idle.map_or_else(|| process::PluginProcess::start(&self.plugin, command), Ok)
     }
 }

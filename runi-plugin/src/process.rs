@@ -1,11 +1,11 @@
-//! Plugins that are programs. They get calls on their standard input, and answer on their standard output.
+//! Plugins that run as subprocesses, with requests on stdin and responses on stdout.
 //!
-//! Each message is a line of JSON, which is followed by as many bytes as its `length` says. The program sends the first message when it is
-//! ready, and ends when its input does.
+//! Each message is a JSON header line followed by `length` bytes. The process sends a handshake
+//! when it is ready, and exits when stdin closes.
 
-use crate::directory::Directory;
-use crate::usage::Usage;
-use crate::{Call, Problem, lock};
+use crate::directory::PluginDirectory;
+use crate::usage::ProcessTreeUsage;
+use crate::{PluginFailure, PluginRequest, lock};
 use runi_model::ir::Plugin;
 use serde::Deserialize;
 use serde_json::json;
@@ -17,10 +17,11 @@ use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The variable with the names of the plugins whose programs may start, separated by commas. A workspace cannot set it.
+/// The environment variable with a comma-separated allowlist of subprocess plugins. A workspace
+/// cannot set it.
 pub const ALLOW_PLUGINS: &str = "RUNI_ALLOW_PLUGINS";
 
-/// The variables that a program gets. Others may contain secrets.
+/// The inherited environment variables. Others may contain secrets.
 const VARIABLES: [&str; 10] = [
     "PATH",
     "HOME",
@@ -33,48 +34,49 @@ const VARIABLES: [&str; 10] = [
     "TEMP",
     "USERPROFILE",
 ];
-/// The version of the messages.
+/// The protocol version.
 const PROTOCOL: u32 = 1;
-/// How often the limits are compared with what a program has used.
+/// How often resource usage is checked against the limits.
 const TICK: Duration = Duration::from_millis(10);
-/// The maximum length of the line of a message, and of what is kept of the standard error, in bytes.
+/// The maximum size of a header line and of the retained stderr, in bytes.
 const MAX_TEXT: usize = 1 << 16;
 
-/// The line of a message of the program.
+/// The JSON line that starts a response.
 #[derive(Deserialize)]
-struct Head {
+struct ResponseHeader {
     protocol: Option<u32>,
     #[serde(default)]
     length: u64,
     error: Option<String>,
-    /// Where the program has failed. An `error` without this only refuses the input.
+    /// Where the plugin crashed. An `error` without it only rejects the input.
     failure: Option<String>,
 }
 
-/// `None` if the program has ended.
-type Answer = Option<Result<Vec<u8>, Problem>>;
+/// `None` if the process has exited.
+type ProcessResponse = Option<Result<Vec<u8>, PluginFailure>>;
 
-/// A program that is ready for a call. Dropping it kills it.
+/// A running plugin process, killed on drop.
 #[derive(Debug)]
-pub(crate) struct Process {
+pub(crate) struct PluginProcess {
     child: Child,
     calls: Sender<Vec<u8>>,
-    answers: Receiver<Answer>,
-    /// The end of its standard error, and the thread that reads it.
+    responses: Receiver<ProcessResponse>,
+    /// The tail of stderr, and the thread that reads it.
     log: (Arc<Mutex<Vec<u8>>>, JoinHandle<()>),
-    _directory: Directory,
+    _directory: PluginDirectory,
 }
 
-impl Process {
-    /// Starts the program in a copy of the files of the plugin. So it runs exactly what was hashed, also from an artifact.
-    pub(crate) fn start(plugin: &Plugin, command: &[String]) -> Result<Self, Problem> {
+impl PluginProcess {
+    /// Starts the process in a copy of the plugin's files, so that it runs exactly what was hashed.
+    pub(crate) fn start(plugin: &Plugin, command: &[String]) -> Result<Self, PluginFailure> {
         if !std::env::var(ALLOW_PLUGINS)
             .unwrap_or_default()
             .split(',')
             .any(|name| name.trim() == plugin.name)
         {
-            return Err(Problem::NotAllowed);
+            return Err(PluginFailure::NotAllowed);
         }
+
         let mut process = Self::spawn(plugin, command).map_err(|error| {
             let program = command.first().map_or("", String::as_str);
             let next = if error.kind() == io::ErrorKind::NotFound {
@@ -82,27 +84,31 @@ impl Process {
             } else {
                 ""
             };
-            Problem::CannotStart {
+            PluginFailure::CannotStart {
                 why: format!("`{program}`: {error}{next}"),
             }
         })?;
-        match process.answer(plugin, Duration::MAX) {
+
+        match process.response(plugin, Duration::MAX) {
             Ok(_) => Ok(process),
-            Err(Problem::Failed { how, said }) => Err(Problem::CannotStart {
-                why: format!("{how}: {said}"),
+            Err(PluginFailure::Failed { how, message }) => Err(PluginFailure::CannotStart {
+                why: format!("{how}: {message}"),
             }),
             Err(problem) => Err(problem),
         }
     }
 
     fn spawn(plugin: &Plugin, command: &[String]) -> io::Result<Self> {
-        // A program cannot start while the child of another thread has inherited its open file.
+        // Avoids `ETXTBSY`: a file cannot be executed while another thread's child has inherited it
+        // open for writing.
         static STARTING: Mutex<()> = Mutex::new(());
         let _alone = lock(&STARTING);
-        let directory = Directory::create()?;
+
+        let directory = PluginDirectory::create()?;
         for (path, bytes) in plugin.files.0.iter() {
             directory.write(path, bytes)?;
         }
+
         let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let mut command = Command::new(if program.starts_with("./") {
             directory.path().join(program)
@@ -120,31 +126,36 @@ impl Process {
                 .iter()
                 .filter_map(|name| Some((name, std::env::var_os(name)?))),
         );
-        // Ctrl-C lets a stream complete its batch, for which it needs the program. The group also has the children of the program.
+        // A separate process group survives Ctrl-C, so that a stream can finish its batch, and lets
+        // `kill` reach the children.
         #[cfg(unix)]
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
+
         let mut child = command.spawn()?;
         let (Some(mut input), Some(output), Some(mut errors)) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take())
         else {
             return Err(io::ErrorKind::BrokenPipe.into());
         };
-        let ((calls, waiting), (answered, answers)) = (channel::<Vec<u8>>(), channel());
+
+        let ((calls, waiting), (responder, responses)) = (channel::<Vec<u8>>(), channel());
         let memory = plugin.limits.memory;
-        // A pipe can block forever, so other threads use them, and the caller watches the limits.
+        // Pipes can block forever, so worker threads do the I/O while the caller enforces the
+        // limits.
         Builder::new().name("plugin".to_owned()).spawn(move || {
             let mut output = BufReader::new(output);
-            let first = read_answer(&mut output, memory, true);
+            let first = read_response(&mut output, memory, true);
             let others = waiting.iter().map(|call| {
                 input
                     .write_all(&call)
                     .ok()
-                    .and_then(|()| read_answer(&mut output, memory, false))
+                    .and_then(|()| read_response(&mut output, memory, false))
             });
             let _ = std::iter::once(first)
                 .chain(others)
-                .try_for_each(|answer| answered.send(answer));
+                .try_for_each(|response| responder.send(response));
         })?;
+
         let log = Arc::<Mutex<Vec<u8>>>::default();
         let kept = Arc::clone(&log);
         let reader = Builder::new()
@@ -158,66 +169,73 @@ impl Process {
                     kept.drain(..extra);
                 }
             })?;
+
         Ok(Self {
             child,
             calls,
-            answers,
+            responses,
             log: (log, reader),
             _directory: directory,
         })
     }
 
-    pub(crate) fn call(&mut self, plugin: &Plugin, call: Call<'_>) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn call(
+        &mut self,
+        plugin: &Plugin,
+        call: PluginRequest<'_>,
+    ) -> Result<Vec<u8>, PluginFailure> {
         let options: BTreeMap<_, _> = call.options.iter().cloned().collect();
         let head = json!({ "name": call.name, "options": options, "length": call.input.len() })
             .to_string();
-        // Sending fails only if the thread has ended, and `answer` reports that.
+        // Sending fails only if the thread has ended, and `response` reports that.
         let _ = self
             .calls
             .send([head.as_bytes(), b"\n", call.input].concat());
-        self.answer(plugin, Duration::from_nanos(call.fuel(plugin)))
+        self.response(plugin, Duration::from_nanos(call.fuel(plugin)))
     }
 
-    /// Waits for the next message. `fuel` is the time that the program may spend on processors. It counts from the first tick, because
-    /// measuring takes longer than a cheap call.
-    fn answer(&mut self, plugin: &Plugin, fuel: Duration) -> Result<Vec<u8>, Problem> {
+    /// Waits for the next response. `fuel` is the CPU time limit. It counts from the first tick,
+    /// because measuring costs more than a cheap call.
+    fn response(&mut self, plugin: &Plugin, fuel: Duration) -> Result<Vec<u8>, PluginFailure> {
         let (started, mut deadline) = (Instant::now(), None);
         loop {
-            match self.answers.recv_timeout(TICK) {
-                Ok(Some(answer)) => return answer,
+            match self.responses.recv_timeout(TICK) {
+                Ok(Some(response)) => return response,
                 Ok(None) | Err(RecvTimeoutError::Disconnected) => return Err(self.ended()),
                 Err(RecvTimeoutError::Timeout) => {}
             }
-            let usage = Usage::of(self.child.id());
-            match *deadline.get_or_insert(usage.processor.saturating_add(fuel)) {
-                _ if usage.memory > plugin.limits.memory => return Err(Problem::Memory),
-                deadline if usage.processor > deadline => return Err(Problem::Fuel),
-                _ if started.elapsed() > Duration::from_millis(plugin.limits.timeout.ms) => {
-                    return Err(Problem::Timeout);
-                }
-                _ => {}
+            let usage = ProcessTreeUsage::of(self.child.id());
+            let cpu_deadline = *deadline.get_or_insert(usage.cpu_time.saturating_add(fuel));
+            if usage.memory > plugin.limits.memory {
+                return Err(PluginFailure::Memory);
+            }
+            if usage.cpu_time > cpu_deadline {
+                return Err(PluginFailure::Fuel);
+            }
+            if started.elapsed() > Duration::from_millis(plugin.limits.timeout.ms) {
+                return Err(PluginFailure::Timeout);
             }
         }
     }
 
-    /// Describes a program that has closed a pipe, by its status and by the last line of its standard error.
-    fn ended(&mut self) -> Problem {
+    /// Describes a process that closed a pipe, by its exit status and its last line of stderr.
+    fn ended(&mut self) -> PluginFailure {
         let (started, (log, reader)) = (Instant::now(), &self.log);
         while !reader.is_finished() && started.elapsed() < Duration::from_millis(500) {
             std::thread::sleep(TICK);
         }
         let log = String::from_utf8_lossy(&lock(log)).into_owned();
-        let said = log
+        let message = log
             .lines()
             .rfind(|line| !line.trim().is_empty())
             .unwrap_or_default()
             .to_owned();
-        Problem::Failed {
+        PluginFailure::Failed {
             how: self.kill().map_or_else(
                 |error| error.to_string(),
                 |status| format!("it has ended with {status}"),
             ),
-            said,
+            message,
         }
     }
 
@@ -232,13 +250,13 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for PluginProcess {
     fn drop(&mut self) {
         let _ = self.kill();
     }
 }
 
-fn read_answer(output: &mut impl BufRead, memory: u64, is_first: bool) -> Answer {
+fn read_response(output: &mut impl BufRead, memory: u64, is_first: bool) -> ProcessResponse {
     let mut line = Vec::new();
     output
         .by_ref()
@@ -246,33 +264,36 @@ fn read_answer(output: &mut impl BufRead, memory: u64, is_first: bool) -> Answer
         .read_until(b'\n', &mut line)
         .ok()
         .filter(|length| *length > 0)?;
-    let Some(head) = serde_json::from_slice::<Head>(&line)
+
+    let Some(head) = serde_json::from_slice::<ResponseHeader>(&line)
         .ok()
         .filter(|head| !is_first || head.protocol == Some(PROTOCOL))
     else {
         let how =
             "its standard output has something else than a message; let it print to standard error"
                 .to_owned();
-        return Some(Err(Problem::Failed {
+        return Some(Err(PluginFailure::Failed {
             how,
-            said: String::from_utf8_lossy(&line).into_owned(),
+            message: String::from_utf8_lossy(&line).into_owned(),
         }));
     };
+
     Some(match head {
-        Head {
+        ResponseHeader {
             failure: Some(how),
             error,
             ..
-        } => Err(Problem::Failed {
+        } => Err(PluginFailure::Failed {
             how,
-            said: error.unwrap_or_default(),
+            message: error.unwrap_or_default(),
         }),
-        Head {
-            error: Some(said), ..
-        } => Err(Problem::Refused { said }),
-        Head { length, .. } if length > memory => Err(Problem::Memory),
-        Head { length, .. } => {
-            // The program may name more bytes than it sends.
+        ResponseHeader {
+            error: Some(message),
+            ..
+        } => Err(PluginFailure::Rejected { message }),
+        ResponseHeader { length, .. } if length > memory => Err(PluginFailure::Memory),
+        ResponseHeader { length, .. } => {
+            // The declared length is untrusted.
             let mut bytes = Vec::with_capacity(usize::try_from(length.min(4 << 20)).ok()?);
             output
                 .take(length)

@@ -1,15 +1,17 @@
-//! The compiler of components, the pool of their memories, and the thread that interrupts their code. A process has one of each.
+//! The process-wide Wasmtime engine, its instance pool, and the thread that drives epoch
+//! interruption.
 
-use crate::Problem;
+use crate::PluginFailure;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread::Thread;
 use std::time::Duration;
 use wasmtime::{Cache, CacheConfig, Config, Engine, PoolingAllocationConfig, WasmBacktraceDetails};
 
-/// How often a running component looks at the clocks.
+/// How often a running component checks its deadlines.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
-/// The maximum number of memories of a component, and of its tables. Each memory reserves gigabytes of addresses.
+/// The maximum number of memories and of tables per component. Each memory reserves gigabytes of
+/// address space.
 pub(crate) const MAX_MEMORIES: u32 = 16;
 /// The maximum number of functions in a table.
 pub(crate) const MAX_ELEMENTS: usize = 1 << 20;
@@ -17,21 +19,22 @@ pub(crate) const MAX_ELEMENTS: usize = 1 << 20;
 /// The number of calls that are running.
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
-pub(crate) struct Runtime {
+pub(crate) struct WasmRuntime {
     pub(crate) engine: Engine,
     /// It sleeps while no call is running.
     ticker: Thread,
 }
 
-pub(crate) fn runtime() -> Result<&'static Runtime, Problem> {
-    static RUNTIME: LazyLock<Result<Runtime, String>> =
-        LazyLock::new(|| Runtime::start().map_err(|error| error.to_string()));
+pub(crate) fn runtime() -> Result<&'static WasmRuntime, PluginFailure> {
+    static RUNTIME: LazyLock<wasmtime::Result<WasmRuntime>> = LazyLock::new(WasmRuntime::start);
     RUNTIME
         .as_ref()
-        .map_err(|why| Problem::CannotStart { why: why.clone() })
+        .map_err(|error| PluginFailure::CannotStart {
+            why: error.to_string(),
+        })
 }
 
-impl Runtime {
+impl WasmRuntime {
     fn start() -> wasmtime::Result<Self> {
         let mut config = Config::new();
         config
@@ -39,11 +42,13 @@ impl Runtime {
             .epoch_interruption(true)
             .relaxed_simd_deterministic(true);
         config.wasm_backtrace_details(WasmBacktraceDetails::Disable);
-        // The cache belongs to the user, and not to the workspace, because it has machine code. Without one, each process compiles.
+        // The cache holds machine code, so it lives outside the untrusted workspace.
         config.cache(Cache::new(CacheConfig::new()).ok());
-        // Some systems have too few addresses for the pool.
+
+        // Some systems have too little address space for the pool.
         let engine = Engine::new(config.clone().allocation_strategy(pool()))
             .or_else(|_| Engine::new(&config))?;
+
         let interrupted = engine.clone();
         let ticker = std::thread::Builder::new()
             .name("plugins".to_owned())
@@ -56,6 +61,7 @@ impl Runtime {
                     interrupted.increment_epoch();
                 }
             })?;
+
         Ok(Self {
             engine,
             ticker: ticker.thread().clone(),
@@ -73,7 +79,7 @@ impl Runtime {
     }
 }
 
-/// A call gets the cleared memory of an earlier one. The page faults of a new memory would take longer than a cheap function.
+/// Reuses zeroed memories, because faulting in new pages costs more than a cheap call.
 fn pool() -> PoolingAllocationConfig {
     let cores = std::thread::available_parallelism()
         .map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(1));

@@ -1,4 +1,6 @@
-//! What a program and its children have used so far. Only Linux tells this, so other systems have only the limit of time.
+//! The resource usage of a process tree, from
+//! [`/proc`](https://man7.org/linux/man-pages/man5/proc_pid_stat.5.html). On other systems, only
+//! the timeout applies.
 
 use std::time::Duration;
 
@@ -8,13 +10,13 @@ const TICK: Duration = Duration::from_millis(10);
 const MAX_PROCESSES: usize = 1000;
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Usage {
-    pub(crate) processor: Duration,
+pub(crate) struct ProcessTreeUsage {
+    pub(crate) cpu_time: Duration,
     /// The resident memory in bytes.
     pub(crate) memory: u64,
 }
 
-impl Usage {
+impl ProcessTreeUsage {
     pub(crate) fn of(process: u32) -> Self {
         let (mut usage, mut open) = (Self::default(), vec![process]);
         for _ in 0..MAX_PROCESSES {
@@ -22,18 +24,20 @@ impl Usage {
             let read = |file: &str| {
                 std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default()
             };
-            // The name of the program comes before the fields, and can contain blanks. See `man 5 proc_pid_stat`.
+
+            // The command name precedes the fields, and can contain spaces.
             let stat = read("stat");
             let fields = stat
                 .rsplit_once(')')
                 .map_or("", |(_, fields)| fields)
                 .split_whitespace();
-            usage.processor += fields
+            usage.cpu_time += fields
                 .skip(11)
                 .take(4)
                 .filter_map(|ticks| ticks.parse::<u32>().ok())
                 .map(|ticks| TICK * ticks)
                 .sum::<Duration>();
+
             let status = read("status");
             let resident = status.lines().find_map(|line| {
                 line.strip_prefix("VmRSS:")?
@@ -43,6 +47,7 @@ impl Usage {
                     .ok()
             });
             usage.memory += resident.unwrap_or(0) << 10;
+
             for thread in std::fs::read_dir(format!("/proc/{process}/task"))
                 .into_iter()
                 .flatten()

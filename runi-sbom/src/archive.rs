@@ -1,4 +1,5 @@
-//! The files of a workspace as one layer: a tar archive whose bytes depend only on the names and contents of the files.
+//! The files of a workspace as one layer: a tar archive whose bytes depend only on the names and
+//! contents of the files.
 
 use crate::error::ArtifactError;
 use runi_lang::workspace::files::has_unsafe_characters;
@@ -8,13 +9,13 @@ use std::path::{Component, Path};
 
 /// The maximum number of files.
 const MAX_FILES: usize = 1_000_000;
-/// The unit of an archive, in bytes.
+/// The tar block size, in bytes.
 const BLOCK: usize = 512;
 
 /// # Errors
 /// When a path cannot be stored.
 pub(crate) fn write(files: &BTreeMap<String, Vec<u8>>) -> io::Result<Vec<u8>> {
-    // A buffer that grows is copied again and again. Each file has a header, and two blocks end the archive.
+    // Allocate once: each file has a header block, and two blocks end the archive.
     let size: usize = files
         .values()
         .map(|bytes| BLOCK + bytes.len().next_multiple_of(BLOCK))
@@ -32,7 +33,7 @@ pub(crate) fn write(files: &BTreeMap<String, Vec<u8>>) -> io::Result<Vec<u8>> {
     archive.into_inner()
 }
 
-/// The files of an archive, whose author may not be trusted.
+/// Reads the files of an untrusted archive.
 pub(crate) fn read(
     name: &str,
     archive: impl Read,
@@ -60,31 +61,34 @@ fn entries<T>(
     read: impl Fn(&mut dyn Read) -> io::Result<T>,
 ) -> Result<BTreeMap<String, T>, ArtifactError> {
     let damaged = |error: io::Error| ArtifactError::damaged(name, error);
-    let refused = |path: &Path, reason: &str| {
+    let rejected = |path: &Path, reason: &str| {
         ArtifactError::damaged(name, format!("`{}` {reason}", path.display()))
     };
+
     let mut files = BTreeMap::new();
     let mut archive = tar::Archive::new(archive);
     for entry in archive.entries().map_err(damaged)? {
         let mut entry = entry.map_err(damaged)?;
-        // Other programs write `./a`, and entries for directories.
+        // Other tools write `./a`, and entries for directories.
         let path = entry.path().map_err(damaged)?;
         let path = path.strip_prefix(".").unwrap_or(&path).to_owned();
         let is_inside = path
             .components()
             .all(|part| matches!(part, Component::Normal(_)));
+
         if entry.header().entry_type().is_dir() && is_inside {
             continue;
         }
         if !entry.header().entry_type().is_file() {
-            return Err(refused(&path, "is not a regular file"));
+            return Err(rejected(&path, "is not a regular file"));
         }
         let Some(text) = path
             .to_str()
             .filter(|text| is_inside && !text.is_empty() && !has_unsafe_characters(text))
         else {
-            return Err(refused(&path, "is not a path inside of a workspace"));
+            return Err(rejected(&path, "is not a path inside of a workspace"));
         };
+
         if files.len() >= MAX_FILES {
             return Err(ArtifactError::damaged(
                 name,
@@ -95,9 +99,10 @@ fn entries<T>(
             .insert(text.to_owned(), read(&mut entry).map_err(damaged)?)
             .is_some()
         {
-            return Err(refused(&path, "is there twice"));
+            return Err(rejected(&path, "is there twice"));
         }
     }
+
     Ok(files)
 }
 
@@ -107,7 +112,7 @@ mod tests {
 
     fn archive(kind: tar::EntryType, path: &str) -> Vec<u8> {
         let mut header = tar::Header::new_gnu();
-        // `set_path` refuses such paths.
+        // `set_path` rejects such paths.
         header.as_gnu_mut().unwrap().name[..path.len()].copy_from_slice(path.as_bytes());
         header.set_entry_type(kind);
         header.set_size(0);
@@ -151,6 +156,7 @@ mod tests {
                 .len(),
             0
         );
+
         for (kind, path) in [
             (Regular, "../a"),
             (Regular, "/etc/passwd"),

@@ -2,10 +2,10 @@
 
 use crate::archive;
 use crate::error::ArtifactError;
-use crate::layout::Layout;
-use crate::oci::{CREATED, Descriptor, Digest, Index, Manifest, REVISION, TITLE};
+use crate::layout::OciLayout;
+use crate::oci::{CREATED, Descriptor, Digest, OciIndex, OciManifest, REVISION, TITLE};
 use crate::plans;
-use crate::reference::{Place, Reference, Which};
+use crate::reference::{ArtifactLocation, ArtifactReference, VersionSelector};
 use runi_model::contract::Contract;
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
@@ -20,17 +20,17 @@ pub(crate) const CONTRACTS: &str = "contracts.json";
 pub(crate) const HASHES: &str = "hashes.json";
 pub(crate) const WORKSPACE: &str = "workspace.tar";
 
-/// The annotation with the BLAKE3 hash of `hashes.json`, in hex digits.
+/// Annotation: the hex-encoded BLAKE3 hash of `hashes.json`.
 pub(crate) const ROOT: &str = "runi.root";
-/// The annotation with the program that built the artifact.
+/// Annotation: the Runi version that built the artifact.
 pub(crate) const BUILDER: &str = "runi.builder";
-/// The annotation `true` if files differed from the commit.
+/// Annotation: `true` if the working tree differed from the commit.
 pub(crate) const UNCOMMITTED: &str = "runi.uncommitted";
 
 /// An entry of `contracts.json`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ListedContract {
-    /// The file of the workspace.
+    /// The workspace-relative path of the contract's file.
     pub path: String,
     pub hash: String,
     pub contract: Contract,
@@ -38,10 +38,10 @@ pub(crate) struct ListedContract {
 
 /// The content of `hashes.json`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hashes {
+pub(crate) struct HashManifest {
     /// The other layers.
     pub layers: Vec<HashedFile>,
-    /// The files of the workspace.
+    /// The workspace files.
     pub files: Vec<HashedFile>,
 }
 
@@ -65,42 +65,43 @@ impl HashedFile {
     }
 }
 
+/// A built workspace in a local OCI layout. Opening one does not check its signatures.
 #[derive(Debug, Clone)]
 pub struct Artifact {
-    layout: Layout,
+    layout: OciLayout,
     descriptor: Descriptor,
-    manifest: Manifest,
-    /// The directory of the layout, if it is deleted with the last copy of this value.
+    manifest: OciManifest,
+    /// Keeps a temporary layout alive until the last clone is dropped.
     _temporary: Option<Arc<TempDir>>,
 }
 
 impl Artifact {
-    /// Reads the manifest of an artifact. One on the network is copied to a temporary directory first.
+    /// Reads an artifact's manifest. A remote artifact is pulled into a temporary directory first.
     ///
     /// # Errors
     /// When there is no such artifact, or when its manifest is damaged.
-    pub fn open(reference: &Reference) -> Result<Self, ArtifactError> {
-        let layout = match &reference.place {
-            Place::Directory(path) if path.is_file() => {
+    pub fn open(reference: &ArtifactReference) -> Result<Self, ArtifactError> {
+        let layout = match &reference.location {
+            ArtifactLocation::Directory(path) if path.is_file() => {
                 let directory = tempfile::tempdir()
                     .map_err(ArtifactError::io("create", &std::env::temp_dir()))?;
                 let file = std::fs::File::open(path).map_err(ArtifactError::io("read", path))?;
-                Layout::with_files(
+                OciLayout::with_files(
                     directory.path(),
                     &archive::read(&path.display().to_string(), file)?,
                 )?;
-                let packed = Reference {
-                    place: Place::Directory(directory.path().to_owned()),
-                    which: reference.which.clone(),
+                let packed = ArtifactReference {
+                    location: ArtifactLocation::Directory(directory.path().to_owned()),
+                    selector: reference.selector.clone(),
                 };
                 return Ok(Self {
                     _temporary: Some(Arc::new(directory)),
                     ..Self::open(&packed)?
                 });
             }
-            Place::Directory(path) => Layout::open(path)?,
-            Place::Registry { .. } => {
-                let (directory, layout) = Layout::temporary()?;
+            ArtifactLocation::Directory(path) => OciLayout::open(path)?,
+            ArtifactLocation::Registry { .. } => {
+                let (directory, layout) = OciLayout::temporary()?;
                 let (artifact, _) = reference.pull(&layout)?;
                 return Ok(Self {
                     _temporary: Some(Arc::new(directory)),
@@ -108,17 +109,20 @@ impl Artifact {
                 });
             }
         };
+
         let artifacts = layout.artifacts()?;
         let newest = artifacts
             .iter()
             .map(|(_, manifest)| manifest.parsed_version())
             .max()
             .flatten();
-        let is_wanted = |(descriptor, manifest): &&(Descriptor, Manifest)| match &reference.which {
-            Which::Newest => manifest.parsed_version() == newest,
-            Which::Version(wanted) => manifest.version() == Some(wanted),
-            Which::Digest(digest) => descriptor.digest == *digest,
-        };
+        let is_wanted =
+            |(descriptor, manifest): &&(Descriptor, OciManifest)| match &reference.selector {
+                VersionSelector::Newest => manifest.parsed_version() == newest,
+                VersionSelector::Version(wanted) => manifest.version() == Some(wanted),
+                VersionSelector::Digest(digest) => descriptor.digest == *digest,
+            };
+
         match artifacts
             .iter()
             .filter(is_wanted)
@@ -150,7 +154,7 @@ impl Artifact {
     }
 
     /// The only artifact of a layout that has this index.
-    pub(crate) fn only(layout: &Layout, index: &Index) -> Result<Self, ArtifactError> {
+    pub(crate) fn only(layout: &OciLayout, index: &OciIndex) -> Result<Self, ArtifactError> {
         match layout.artifacts_in(index)?.as_slice() {
             [(descriptor, manifest)] => {
                 Self::new(layout.clone(), descriptor.clone(), manifest.clone())
@@ -163,9 +167,9 @@ impl Artifact {
     }
 
     fn new(
-        layout: Layout,
+        layout: OciLayout,
         descriptor: Descriptor,
-        manifest: Manifest,
+        manifest: OciManifest,
     ) -> Result<Self, ArtifactError> {
         let artifact = Self {
             layout,
@@ -193,7 +197,7 @@ impl Artifact {
         &self.descriptor
     }
 
-    pub(crate) fn layout(&self) -> &Layout {
+    pub(crate) fn layout(&self) -> &OciLayout {
         &self.layout
     }
 
@@ -218,13 +222,13 @@ impl Artifact {
         self.manifest.parsed_version()
     }
 
-    /// The id of the commit.
+    /// The git commit that the artifact was built from.
     #[must_use]
     pub fn revision(&self) -> Option<&str> {
         self.annotation(REVISION)
     }
 
-    /// The time of the commit in RFC 3339, or that of `SOURCE_DATE_EPOCH`.
+    /// The commit time or `SOURCE_DATE_EPOCH`, in RFC 3339.
     pub(crate) fn created(&self) -> Option<&str> {
         self.annotation(CREATED)
     }
@@ -257,7 +261,8 @@ impl Artifact {
         &self.manifest.layers
     }
 
-    /// Whether two artifacts run the same, although they may come from different commits.
+    /// Whether two artifacts have the same contracts, files and plans, even if they come from
+    /// different commits.
     #[must_use]
     pub fn runs_like(&self, other: &Self) -> bool {
         let is_run = |layer: &&Descriptor| {
@@ -286,7 +291,7 @@ impl Artifact {
         )
     }
 
-    /// The files of the workspace, by path.
+    /// The workspace files, by path.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -310,10 +315,12 @@ impl Artifact {
             .collect())
     }
 
-    /// The compiled scenarios of an environment. `None` if the artifact does not have the environment.
+    /// The compiled scenarios of an environment. `None` if the artifact does not have the
+    /// environment.
     ///
     /// # Errors
-    /// As [`Self::read`], and when another version of Runi wrote them in a form that this one cannot read.
+    /// As [`Self::read`], and when another version of Runi wrote them in a form that this one
+    /// cannot read.
     pub fn plan(&self, environment: &str) -> Result<Option<Vec<Pipeline>>, ArtifactError> {
         let title = plans::title(environment);
         if self.layer(&title).is_none() {
@@ -325,7 +332,8 @@ impl Artifact {
         })
     }
 
-    /// Verifies the digests of all layers, and that `hashes.json` describes them and the files of the workspace. Returns the number of files.
+    /// Verifies the digests of all layers, and that `hashes.json` describes them and the workspace
+    /// files. Returns the number of files.
     ///
     /// # Errors
     /// When something is damaged.
@@ -338,8 +346,9 @@ impl Artifact {
                 format!("its BLAKE3 hash is not the one in `{ROOT}`"),
             ));
         }
-        let hashes: Hashes = serde_json::from_slice(&hashes)
+        let hashes: HashManifest = serde_json::from_slice(&hashes)
             .map_err(|error| ArtifactError::damaged(HASHES, error))?;
+
         let mut files = BTreeMap::new();
         let mut layers = BTreeMap::new();
         for layer in self
@@ -369,8 +378,10 @@ impl Artifact {
                 self.layout.check(layer)?;
             }
         }
+
         let count = files.len();
-        // One hash proves each of them. A layer has its SHA-256 already, and BLAKE3 is faster for the files.
+        // One hash per entry is enough. Layers already have a SHA-256 digest, and BLAKE3 is faster
+        // for files.
         compare(layers, &hashes.layers, |layer| &layer.sha256)?;
         compare(files, &hashes.files, |file| &file.blake3)?;
         Ok(count)
@@ -403,6 +414,7 @@ fn compare(
             Some(_) => {}
         }
     }
+
     match found.keys().next() {
         Some(path) => Err(ArtifactError::damaged(
             path,

@@ -1,12 +1,14 @@
-//! Signed statements: DSSE envelopes in Sigstore bundles, version 0.3.
+//! Signed attestations: [DSSE](https://github.com/secure-systems-lab/dsse) envelopes in version 0.3
+//! [Sigstore bundles](https://docs.sigstore.dev/about/bundle/).
 //!
-//! A bundle names the key that made it, but this is only a hint: the keys and identities that count always come from the caller.
+//! A bundle names its signing key, but only as a hint. Trusted keys and identities always come from
+//! the caller.
 
-use crate::error::ArtifactError;
-use crate::identity::{Certified, IdentitySigner};
+use crate::error::{ArtifactError, VerifyError};
+use crate::identity::{CertifiedIdentity, IdentitySigner};
 use crate::keys::{PublicKey, SigningKey};
 use crate::layout::json;
-use crate::statement::Statement;
+use crate::statement::Attestation;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
@@ -15,14 +17,14 @@ use serde_json::json;
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
 const PAYLOAD_TYPE: &str = "application/vnd.in-toto+json";
 
-/// Who signs.
+/// Signs attestations, with a private key or keylessly with an OIDC identity.
 #[derive(Debug)]
-pub enum Signer {
+pub enum ArtifactSigner {
     Key(SigningKey),
     Identity(IdentitySigner),
 }
 
-impl Signer {
+impl ArtifactSigner {
     /// The hint of a key, or an identity.
     pub(crate) fn name(&self) -> String {
         match self {
@@ -32,41 +34,42 @@ impl Signer {
     }
 }
 
+/// A signed attestation that has not been verified yet.
 #[derive(Debug, Clone)]
-pub struct Bundle {
+pub struct SignatureBundle {
     json: Vec<u8>,
     payload: Vec<u8>,
     payload_type: String,
     signatures: Vec<Vec<u8>>,
-    /// The name of the key, as the bundle claims. `None` if the signature is that of an identity.
+    /// The unverified key hint. `None` for a keyless signature.
     pub(crate) hint: Option<String>,
 }
 
 /// The parts of a bundle that matter here.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Document {
+struct BundleJson {
     media_type: String,
     verification_material: serde_json::Value,
-    dsse_envelope: Envelope,
+    dsse_envelope: DsseEnvelope,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Envelope {
+struct DsseEnvelope {
     payload: String,
     payload_type: String,
-    signatures: Vec<Signature>,
+    signatures: Vec<DsseSignature>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Signature {
+struct DsseSignature {
     sig: String,
     #[serde(default)]
     keyid: String,
 }
 
-/// What is signed: the `PAE` of the DSSE specification.
+/// The bytes that are signed: DSSE's pre-authentication encoding (PAE).
 fn signed_message(payload_type: &str, payload: &[u8]) -> Vec<u8> {
     let mut message = format!(
         "DSSEv1 {} {payload_type} {} ",
@@ -78,29 +81,29 @@ fn signed_message(payload_type: &str, payload: &[u8]) -> Vec<u8> {
     message
 }
 
-impl Bundle {
+impl SignatureBundle {
     /// # Errors
-    /// When an identity cannot sign here.
-    pub fn sign(statement: &Statement, signer: &Signer) -> Result<Self, ArtifactError> {
+    /// When keyless signing fails.
+    pub fn sign(statement: &Attestation, signer: &ArtifactSigner) -> Result<Self, ArtifactError> {
         let payload = json(statement)?;
         match signer {
-            Signer::Key(key) => {
+            ArtifactSigner::Key(key) => {
                 let sig = BASE64.encode(key.sign(&signed_message(PAYLOAD_TYPE, &payload)));
-                Self::from_json(json(&Document {
+                Self::from_json(json(&BundleJson {
                     media_type: MEDIA_TYPE.to_owned(),
                     // Some verifiers need the list of log entries, although it is empty.
                     verification_material: json!({ "publicKey": { "hint": key.public().hint() }, "tlogEntries": [] }),
-                    dsse_envelope: Envelope {
+                    dsse_envelope: DsseEnvelope {
                         payload: BASE64.encode(&payload),
                         payload_type: PAYLOAD_TYPE.to_owned(),
-                        signatures: vec![Signature {
+                        signatures: vec![DsseSignature {
                             sig,
                             keyid: String::new(),
                         }],
                     },
                 })?)
             }
-            Signer::Identity(identity) => Self::from_json(identity.sign(&payload)?),
+            ArtifactSigner::Identity(identity) => Self::from_json(identity.sign(&payload)?),
         }
     }
 
@@ -113,13 +116,15 @@ impl Bundle {
     /// When this is not a bundle with a DSSE envelope.
     pub fn from_json(bytes: Vec<u8>) -> Result<Self, ArtifactError> {
         let damaged = |error: &dyn std::fmt::Display| ArtifactError::damaged("a signature", error);
-        let document: Document = serde_json::from_slice(&bytes).map_err(|error| damaged(&error))?;
+        let document: BundleJson =
+            serde_json::from_slice(&bytes).map_err(|error| damaged(&error))?;
         if document.media_type != MEDIA_TYPE {
             return Err(damaged(&format!(
                 "its type is `{}` instead of `{MEDIA_TYPE}`",
                 document.media_type
             )));
         }
+
         let decode = |text: &str| BASE64.decode(text).map_err(|error| damaged(&error));
         let hint = document
             .verification_material
@@ -141,7 +146,7 @@ impl Bundle {
 
     /// The statement, if this key has signed it.
     #[must_use]
-    pub fn verify(&self, key: PublicKey) -> Option<Statement> {
+    pub fn verify(&self, key: PublicKey) -> Option<Attestation> {
         let message = signed_message(&self.payload_type, &self.payload);
         let is_signed = self.payload_type == PAYLOAD_TYPE
             && self
@@ -153,14 +158,15 @@ impl Bundle {
             .flatten()
     }
 
-    /// The identity that has signed this, and its statement.
+    /// Verifies a keyless signature, and returns the signer and the statement.
     pub(crate) fn verify_identity(
         &self,
         trusted_root: Option<&str>,
-    ) -> Result<(Certified, Statement), String> {
-        let certified = Certified::verify(&String::from_utf8_lossy(&self.json), trusted_root)?;
-        let statement = serde_json::from_slice(&self.payload)
-            .map_err(|error| format!("the statement is damaged: {error}"))?;
+    ) -> Result<(CertifiedIdentity, Attestation), VerifyError> {
+        let certified =
+            CertifiedIdentity::verify(&String::from_utf8_lossy(&self.json), trusted_root)?;
+        let statement =
+            serde_json::from_slice(&self.payload).map_err(VerifyError::MalformedStatement)?;
         Ok((certified, statement))
     }
 }

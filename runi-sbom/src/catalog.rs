@@ -1,14 +1,15 @@
 //! The catalog of a registry: the newest version of each workspace, with its contracts.
 //!
-//! In a directory, the artifacts themselves are the catalog. On the network, nobody can list the repositories of a registry. So publishing
-//! maintains one repository `catalog` there, with a tag for each workspace. Two workspaces never write the same tag.
+//! A directory registry is its own catalog. Remote registries cannot be relied on to list their
+//! repositories, so publishing maintains a `catalog` repository with one tag per workspace. No two
+//! workspaces write the same tag.
 
 use crate::artifact::{Artifact, CONTRACTS};
-use crate::connection::Remote;
+use crate::connection::RegistryClient;
 use crate::error::ArtifactError;
-use crate::layout::Layout;
-use crate::oci::{Descriptor, Manifest, TITLE, VERSION};
-use crate::reference::{Place, Reference};
+use crate::layout::OciLayout;
+use crate::oci::{Descriptor, OciManifest, TITLE, VERSION};
+use crate::reference::{ArtifactLocation, ArtifactReference};
 use runi_model::contract::Contract;
 use runi_model::name::slug;
 use runi_model::scalar::Version;
@@ -19,13 +20,13 @@ const ENTRY: &str = "application/vnd.runi.catalog.v1";
 
 /// The newest version of a workspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
+pub struct PublishedWorkspace {
     pub name: String,
     pub version: Option<String>,
     pub contracts: Vec<Contract>,
 }
 
-impl Listed {
+impl PublishedWorkspace {
     fn of(artifact: &Artifact) -> Result<Self, ArtifactError> {
         let version = artifact.version().map(str::to_owned);
         Ok(Self {
@@ -36,12 +37,12 @@ impl Listed {
     }
 }
 
-impl Place {
-    /// The workspaces of a registry. What cannot be read is an error in the list.
+impl ArtifactLocation {
+    /// Lists the workspaces in a registry. An unreadable entry becomes an error in the list.
     ///
     /// # Errors
-    /// When the registry does not answer, or its directory does not exist.
-    pub fn catalog(&self) -> Result<Vec<Result<Listed, ArtifactError>>, ArtifactError> {
+    /// When the registry is unreachable, or its directory does not exist.
+    pub fn catalog(&self) -> Result<Vec<Result<PublishedWorkspace, ArtifactError>>, ArtifactError> {
         match self {
             Self::Directory(path) => {
                 let entries = std::fs::read_dir(path).map_err(ArtifactError::io("list", path))?;
@@ -52,15 +53,18 @@ impl Place {
                 layouts.sort();
                 Ok(layouts
                     .iter()
-                    .map(|layout| Listed::of(&Artifact::open(&Reference::newest(layout))?))
+                    .map(|layout| {
+                        PublishedWorkspace::of(&Artifact::open(&ArtifactReference::newest(layout))?)
+                    })
                     .collect())
             }
             Self::Registry { .. } => {
                 let Self::Registry { host, repository } = self.join(REPOSITORY) else {
                     return Ok(Vec::new());
                 };
-                let remote = Remote::connect(&host, &repository)?;
-                let (_directory, layout) = Layout::temporary()?;
+                let remote = RegistryClient::connect(&host, &repository)?;
+                let (_directory, layout) = OciLayout::temporary()?;
+
                 // A workspace may have the name of this repository. Its tags are versions.
                 let mut tags: Vec<String> = remote.tags()?;
                 tags.retain(|tag| tag.parse::<Version>().is_err() && !tag.starts_with("sha256-"));
@@ -73,16 +77,18 @@ impl Place {
         }
     }
 
-    /// Adds a published artifact to the catalog of this registry, unless the catalog has a newer version.
+    /// Adds a published artifact to the catalog of this registry, unless the catalog has a newer
+    /// version.
     ///
     /// # Errors
-    /// When the registry refuses it, or something is damaged.
+    /// When the registry rejects it, or something is damaged.
     pub fn list(&self, artifact: &Artifact) -> Result<(), ArtifactError> {
         let Self::Registry { host, repository } = self.join(REPOSITORY) else {
             return Ok(());
         };
-        let remote = Remote::connect(&host, &repository)?;
-        let (_directory, layout) = Layout::temporary()?;
+        let remote = RegistryClient::connect(&host, &repository)?;
+        let (_directory, layout) = OciLayout::temporary()?;
+
         let tag = slug(artifact.name());
         if let Ok(Some(listed)) = read(&remote, &tag, &layout)
             && listed.version.and_then(|text| text.parse::<Version>().ok())
@@ -90,8 +96,9 @@ impl Place {
         {
             return Ok(());
         }
+
         let contracts = layout.write("application/json", &artifact.read(CONTRACTS)?)?;
-        let mut manifest = Manifest::new(ENTRY, vec![contracts]);
+        let mut manifest = OciManifest::new(ENTRY, vec![contracts]);
         let annotations = [
             (TITLE, artifact.name()),
             (VERSION, artifact.version().unwrap_or_default()),
@@ -104,10 +111,15 @@ impl Place {
     }
 }
 
-fn read(remote: &Remote, tag: &str, layout: &Layout) -> Result<Option<Listed>, ArtifactError> {
+fn read(
+    remote: &RegistryClient,
+    tag: &str,
+    layout: &OciLayout,
+) -> Result<Option<PublishedWorkspace>, ArtifactError> {
     let Some(entry) = remote.fetch(tag, ENTRY, layout)? else {
         return Ok(None);
     };
+
     let manifest = layout.read_manifest(&entry)?;
     let name = manifest.annotations.get(TITLE).cloned().unwrap_or_default();
     if slug(&name) != tag || name.contains(char::is_control) {
@@ -116,11 +128,12 @@ fn read(remote: &Remote, tag: &str, layout: &Layout) -> Result<Option<Listed>, A
             "it is the entry of another workspace",
         ));
     }
+
     let contracts = manifest
         .layers
         .first()
         .ok_or_else(|| ArtifactError::damaged(tag, "it has no contracts"))?;
-    Ok(Some(Listed {
+    Ok(Some(PublishedWorkspace {
         name,
         version: manifest.version().map(str::to_owned),
         contracts: crate::artifact::read_contracts(&layout.read(contracts)?)?

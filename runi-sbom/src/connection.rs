@@ -1,7 +1,8 @@
-//! Requests to a repository of an OCI registry: the login, repetitions, and limits for what a registry sends.
+//! The HTTP layer of the [OCI distribution](https://github.com/opencontainers/distribution-spec)
+//! client: authentication, retries, and limits on response size and speed.
 
 use crate::error::ArtifactError;
-use crate::login::{Login, TokenService};
+use crate::login::{RegistryCredentials, TokenService};
 use crate::oci::Digest;
 use reqwest::header::{
     ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, LOCATION, WWW_AUTHENTICATE,
@@ -15,28 +16,29 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(500)).max_attempts(4);
-/// The longest time for which a registry can make Runi wait.
+/// The longest `Retry-After` that is honored.
 const MAX_DELAY: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum speed of a transfer in bytes per second.
 const MIN_SPEED: usize = 10_000;
-/// How long a token of the registry is used.
+/// How long a bearer token is reused.
 const TOKEN: Duration = Duration::from_secs(60);
-/// The maximum size of a document in bytes. This is also the limit of the OCI specification for manifests.
+/// The maximum size of a document in bytes. This is also the limit of the OCI specification for
+/// manifests.
 const MAX_DOCUMENT: usize = 4 << 20;
 const BYTES: &str = "application/octet-stream";
 
-pub(crate) struct Request<'r> {
+pub(crate) struct RegistryRequest<'r> {
     pub method: Method,
     pub url: Url,
-    /// The media type of the body, or else those that the answer may have.
+    /// The `Content-Type` of a write, or the `Accept` header of a read.
     pub media_type: &'r str,
     pub body: &'r [u8],
-    /// The maximum size of the answer in bytes, because a registry could send endless ones.
+    /// The maximum response size in bytes. A hostile registry could send an endless body.
     pub limit: usize,
 }
 
-impl<'r> Request<'r> {
+impl<'r> RegistryRequest<'r> {
     pub(crate) fn new(method: Method, url: Url, media_type: &'r str) -> Self {
         Self {
             method,
@@ -52,12 +54,12 @@ impl<'r> Request<'r> {
     }
 }
 
-pub(crate) struct Answer {
+pub(crate) struct RegistryResponse {
     headers: HeaderMap,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl RegistryResponse {
     pub(crate) fn header(&self, name: HeaderName) -> impl Iterator<Item = &str> {
         self.headers
             .get_all(name)
@@ -109,25 +111,25 @@ async fn within<T>(
     }
 }
 
-struct Token {
-    /// `None` if the registry has no tokens.
+struct CachedToken {
+    /// `None` if the registry does not use token authentication.
     value: Option<String>,
     since: Instant,
     may_write: bool,
 }
 
-pub(crate) struct Remote {
+pub(crate) struct RegistryClient {
     runtime: Runtime,
     http: reqwest::Client,
-    token: RefCell<Option<Token>>,
-    login: Login,
+    token: RefCell<Option<CachedToken>>,
+    login: RegistryCredentials,
     pub host: String,
     pub repository: String,
-    /// The address of the repository, with a `/` at its end.
+    /// The repository URL, with a trailing slash.
     base: Url,
 }
 
-impl Remote {
+impl RegistryClient {
     pub(crate) fn connect(host: &str, repository: &str) -> Result<Self, ArtifactError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -159,7 +161,11 @@ impl Remote {
             secure
         };
 
-        let (login, host, repository) = (Login::at(host), host.to_owned(), repository.to_owned());
+        let (login, host, repository) = (
+            RegistryCredentials::at(host),
+            host.to_owned(),
+            repository.to_owned(),
+        );
         Ok(Self {
             runtime,
             http,
@@ -175,31 +181,34 @@ impl Remote {
         failed(&self.host, reason)
     }
 
-    /// The address of a path in the repository.
+    /// Resolves a path against the repository URL.
     pub(crate) fn url(&self, path: &str) -> Result<Url, ArtifactError> {
         self.base.join(path).map_err(|error| self.failed(error))
     }
 
-    /// Makes a request, again if it fails for a reason that may go away. `None` if what it should read does not exist.
-    pub(crate) fn call(&self, request: &Request<'_>) -> Result<Option<Answer>, ArtifactError> {
+    /// Sends a request, and retries transient errors. `None` if a read gets a 404.
+    pub(crate) fn call(
+        &self,
+        request: &RegistryRequest<'_>,
+    ) -> Result<Option<RegistryResponse>, ArtifactError> {
         self.with_retries(async || self.attempt(request).await)
     }
 
     /// Each attempt starts a new upload, because the registry may have kept a part of the last one.
     pub(crate) fn upload(&self, digest: &Digest, body: &[u8]) -> Result<(), ArtifactError> {
-        let start = Request::new(Method::POST, self.url("blobs/uploads/")?, BYTES);
+        let start = RegistryRequest::new(Method::POST, self.url("blobs/uploads/")?, BYTES);
         self.with_retries(async || {
-            let place = self.attempt(&start).await?.and_then(|answer| {
-                answer
+            let location = self.attempt(&start).await?.and_then(|response| {
+                response
                     .header(LOCATION)
-                    .find_map(|place| start.url.join(place).ok())
+                    .find_map(|location| start.url.join(location).ok())
             });
-            let mut url = place.ok_or(RequestError::NoUploadLocation)?;
+            let mut url = location.ok_or(RequestError::NoUploadLocation)?;
             url.query_pairs_mut()
                 .append_pair("digest", &digest.to_string());
-            self.attempt(&Request {
+            self.attempt(&RegistryRequest {
                 body,
-                ..Request::new(Method::PUT, url, BYTES)
+                ..RegistryRequest::new(Method::PUT, url, BYTES)
             })
             .await
             .map(|_| ())
@@ -215,15 +224,18 @@ impl Remote {
             .map_err(|error| self.failed(error))
     }
 
-    async fn attempt(&self, request: &Request<'_>) -> AttemptResult<Option<Answer>> {
-        let (status, answer) = Self::exchange(request, self.prepare(request).await?).await?;
-        self.judge(request, status, answer)
+    async fn attempt(
+        &self,
+        request: &RegistryRequest<'_>,
+    ) -> AttemptResult<Option<RegistryResponse>> {
+        let (status, response) = Self::exchange(request, self.prepare(request).await?).await?;
+        self.check_status(request, status, response)
     }
 
     async fn exchange(
-        request: &Request<'_>,
+        request: &RegistryRequest<'_>,
         prepared: RequestBuilder,
-    ) -> AttemptResult<(StatusCode, Answer)> {
+    ) -> AttemptResult<(StatusCode, RegistryResponse)> {
         let allowed = |bytes: usize| TIMEOUT + Duration::from_secs((bytes / MIN_SPEED) as u64);
         let mut response = within(allowed(request.body.len()), prepared.send()).await?;
         let (status, start, mut body) = (response.status(), Instant::now(), Vec::new());
@@ -232,6 +244,7 @@ impl Remote {
         } else {
             MAX_DOCUMENT
         };
+
         while let Some(part) = within(TIMEOUT, response.chunk()).await? {
             if body.len() + part.len() > limit {
                 return Err(RequestError::TooLarge {
@@ -245,33 +258,34 @@ impl Remote {
             }
             body.extend_from_slice(&part);
         }
+
         Ok((
             status,
-            Answer {
+            RegistryResponse {
                 headers: response.headers().clone(),
                 body,
             },
         ))
     }
 
-    fn judge(
+    fn check_status(
         &self,
-        request: &Request<'_>,
+        request: &RegistryRequest<'_>,
         status: StatusCode,
-        answer: Answer,
-    ) -> AttemptResult<Option<Answer>> {
+        response: RegistryResponse,
+    ) -> AttemptResult<Option<RegistryResponse>> {
         let error = || RequestError::Status {
             status,
             method: request.method.clone(),
             path: request.url.path().to_owned(),
-            body: String::from_utf8_lossy(&answer.body).into_owned(),
+            body: String::from_utf8_lossy(&response.body).into_owned(),
         };
 
         match status.as_u16() {
-            200..300 => Ok(Some(answer)),
+            200..300 => Ok(Some(response)),
             404 if !request.writes() => Ok(None),
             401 => Err(self.wrong_login()),
-            429 | 500.. => match retry_after(&answer.headers) {
+            429 | 500.. => match retry_after(&response.headers) {
                 delay if delay > MAX_DELAY => Err(RequestError::Busy(delay).into()),
                 retry_after => Err(AttemptError::Transient {
                     error: error(),
@@ -282,7 +296,7 @@ impl Remote {
         }
     }
 
-    async fn prepare(&self, request: &Request<'_>) -> AttemptResult<RequestBuilder> {
+    async fn prepare(&self, request: &RegistryRequest<'_>) -> AttemptResult<RequestBuilder> {
         let prepared = self
             .http
             .request(request.method.clone(), request.url.clone());
@@ -294,7 +308,8 @@ impl Remote {
         } else {
             prepared.header(ACCEPT, request.media_type)
         };
-        // A registry can name any address for an upload or for the next page, and only it may get the login.
+        // Upload and pagination URLs can point anywhere, and only the registry may see the
+        // credentials.
         if request.url.origin() != self.base.origin() {
             return Ok(prepared);
         }
@@ -313,12 +328,12 @@ impl Remote {
         {
             return Ok(token.value.clone());
         }
-        let value = if matches!(self.login, Login::Token(_)) {
+        let value = if matches!(self.login, RegistryCredentials::Token(_)) {
             None
         } else {
             self.new_token(may_write).await?
         };
-        *self.token.borrow_mut() = Some(Token {
+        *self.token.borrow_mut() = Some(CachedToken {
             value: value.clone(),
             since: Instant::now(),
             may_write,
@@ -326,39 +341,41 @@ impl Remote {
         Ok(value)
     }
 
-    /// `None` if the registry has no tokens.
+    /// `None` if the registry does not use token authentication.
     async fn new_token(&self, may_write: bool) -> AttemptResult<Option<String>> {
-        let mut start = Request::new(Method::GET, self.base.clone(), "");
+        let mut start = RegistryRequest::new(Method::GET, self.base.clone(), "");
         start.url.set_path("/v2/");
-        let (status, answer) = Self::exchange(&start, self.http.get(start.url.clone())).await?;
-        let Some(service) = answer
+        let (status, response) = Self::exchange(&start, self.http.get(start.url.clone())).await?;
+        let Some(service) = response
             .header(WWW_AUTHENTICATE)
             .find_map(TokenService::parse)
         else {
-            // A busy registry does not say how to log in.
+            // An overloaded registry sends no authentication challenge.
             return if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-                self.judge(&start, status, answer).map(|_| None)
+                self.check_status(&start, status, response).map(|_| None)
             } else {
                 Ok(None)
             };
         };
-        let request = Request::new(
+
+        let request = RegistryRequest::new(
             Method::GET,
             service.url(&self.base, &self.repository, may_write)?,
             "",
         );
-        let (status, answer) = Self::exchange(
+        let (status, response) = Self::exchange(
             &request,
             self.login.add_to(self.http.get(request.url.clone())),
         )
         .await?;
-        let answer = if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
+
+        let response = if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
             None
         } else {
-            self.judge(&request, status, answer)?
+            self.check_status(&request, status, response)?
         };
-        answer
-            .and_then(|answer| TokenService::token(&answer.body))
+        response
+            .and_then(|response| TokenService::token(&response.body))
             .map(Some)
             .ok_or_else(|| self.wrong_login())
     }
@@ -369,7 +386,7 @@ impl Remote {
 }
 
 fn failed(host: &str, reason: impl ToString) -> ArtifactError {
-    // The registry may have written it, and the output must not look like other lines of Runi.
+    // The text may come from the registry, which must not be able to forge Runi's output.
     let reason: String = reason
         .to_string()
         .chars()
@@ -382,12 +399,12 @@ fn failed(host: &str, reason: impl ToString) -> ArtifactError {
     }
 }
 
-/// A server with TLS answers a plain request with 400, or not with HTTP at all. This request has no login.
+/// Probes without credentials. A TLS server responds to plain HTTP with 400, or not at all.
 async fn expects_tls(client: &reqwest::Client, plain: &Url) -> bool {
     let mut url = plain.clone();
     url.set_path("/v2/");
     match client.get(url).timeout(TIMEOUT).send().await {
-        Ok(answer) => answer.status() == StatusCode::BAD_REQUEST,
+        Ok(response) => response.status() == StatusCode::BAD_REQUEST,
         Err(_) => true,
     }
 }

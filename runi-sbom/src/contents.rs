@@ -8,14 +8,15 @@
 //! | `sbom.cdx.json`, `sbom.spdx.json` | what the artifact consists of |
 //! | `hashes.json` | the hashes of all of this, and of each file of the workspace |
 //!
-//! Equal workspaces give equal bytes: nothing depends on the machine, the directory, the user or the clock.
+//! Builds are reproducible: the bytes do not depend on the host, the directory, the user or the
+//! clock.
 
-use crate::artifact::{CONTRACTS, HASHES, HashedFile, Hashes, ListedContract, WORKSPACE};
-use crate::bom::{Inventory, cyclonedx, spdx};
+use crate::artifact::{CONTRACTS, HASHES, HashManifest, HashedFile, ListedContract, WORKSPACE};
+use crate::bom::{SbomInventory, cyclonedx, spdx};
 use crate::error::ArtifactError;
 use crate::fresh::FileHashes;
-use crate::layout::{Layout, json};
-use crate::oci::{CREATED, Descriptor, Manifest, PIPELINE, REVISION, TAG, TITLE, VERSION};
+use crate::layout::{OciLayout, json};
+use crate::oci::{CREATED, Descriptor, OciManifest, PIPELINE, REVISION, TAG, TITLE, VERSION};
 use crate::{archive, artifact, plans, test_data};
 use chrono::{DateTime, SecondsFormat, Utc};
 use rayon::prelude::*;
@@ -36,32 +37,32 @@ use std::sync::Arc;
 const MAX_FILE: usize = 64 << 20;
 
 /// The contents of the files of a workspace, by path.
-type Files = BTreeMap<String, Vec<u8>>;
+type FileContents = BTreeMap<String, Vec<u8>>;
 
 /// The compiled scenarios, by environment.
-type Plans = BTreeMap<String, Vec<Pipeline>>;
+type PlansByEnvironment = BTreeMap<String, Vec<Pipeline>>;
 
 /// Where a workspace comes from.
 #[derive(Debug, Clone, Default)]
-pub struct Origin {
+pub struct BuildOrigin {
     /// `None` if the workspace is not in a git repository, or if it has no commits yet.
-    pub commit: Option<Commit>,
-    /// Seconds since 1970: `SOURCE_DATE_EPOCH`, or else the time of the commit.
+    pub commit: Option<SourceCommit>,
+    /// A Unix timestamp: `SOURCE_DATE_EPOCH`, or else the commit time.
     pub created: i64,
 }
 
 /// The last commit of a workspace.
 #[derive(Debug, Clone)]
-pub struct Commit {
+pub struct SourceCommit {
     pub id: String,
     pub tree: Arc<dyn FileTree>,
 }
 
-impl Commit {
-    /// Whether the commit has exactly these files of the workspace, and lacks the other `paths`, too.
-    fn has(&self, scope: &Scope, paths: &BTreeSet<String>, files: &Files) -> bool {
+impl SourceCommit {
+    /// Whether the commit has exactly these workspace files, and lacks the other `paths`, too.
+    fn has(&self, scope: &Scope, paths: &BTreeSet<String>, files: &FileContents) -> bool {
         let is_equal = |(path, bytes): (&String, &Vec<u8>)| {
-            // As for git, carriage returns at line ends are not a change.
+            // As in git, CRLF line endings do not count as a change.
             let has_same_lines = |committed: Vec<u8>| {
                 without_carriage_returns(&committed) == without_carriage_returns(bytes)
             };
@@ -78,6 +79,7 @@ impl Commit {
     }
 }
 
+/// Why a workspace cannot be compiled into, or out of, an artifact.
 #[derive(Debug, thiserror::Error)]
 pub enum ContentsError {
     #[error(transparent)]
@@ -107,83 +109,52 @@ fn without_carriage_returns(bytes: &[u8]) -> Vec<u8> {
 
 /// The layers of an artifact that is not written yet.
 #[derive(Debug)]
-pub struct Contents {
+pub struct ArtifactContents {
     /// Sorted by title.
-    layers: Vec<Layer>,
+    layers: Vec<ArtifactLayer>,
     annotations: BTreeMap<String, String>,
     /// The files that the artifact was built from, and goldens that do not exist yet.
     pub inputs: FileHashes,
-    /// The number of files of the workspace in it.
+    /// The number of workspace files in the artifact.
     pub files: usize,
-    /// Why scenarios cannot run in some environments. Nobody can add the place of a secret later.
+    /// Secrets that some environment does not map. The mapping cannot be added after the build.
     pub missing_secrets: BTreeSet<String>,
-    /// Why goldens cannot be tested in it.
+    /// Golden tests whose input data is not in the artifact.
     pub missing_data: BTreeSet<String>,
 }
 
-impl Contents {
-    /// Compiles the workspace in each of its environments. Data may be missing, because the artifact runs elsewhere.
+impl ArtifactContents {
+    /// Compiles the workspace in each of its environments. Data may be missing, because the
+    /// artifact runs elsewhere.
     ///
     /// # Errors
     /// When the workspace has errors in an environment, or a file cannot be read.
     pub fn of(
         tree: &Arc<dyn FileTree>,
         make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
-        origin: &Origin,
+        origin: &BuildOrigin,
         now: i64,
     ) -> Result<Self, ContentsError> {
-        let first = Workspace::with_tree(Arc::clone(tree), None)?;
-        let environments: Vec<String> = first.manifest().environments.keys().cloned().collect();
-        let mut plans = Plans::new();
-        let (mut checked, mut missing_secrets) = (None, BTreeSet::new());
-        let mut compiled: Vec<(String, blake3::Hash)> = Vec::new();
-        for environment in environments {
-            let mut workspace = Workspace::with_tree(Arc::clone(tree), Some(&environment))?
-                .at_time(now)
-                .comparing_contents();
-            let report = workspace.check(make_engine)?;
-            let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
-            let secrets = report
-                .diagnostics
-                .iter()
-                .filter(|found| found.code == MISSING_SECRET.id);
-            missing_secrets.extend(secrets.map(|found| found.message.clone()));
-            if !runnable.is_ready() {
-                return Err(ContentsError::Problems {
-                    environment,
-                    errors: runnable.errors,
-                    sources: report.sources,
-                });
-            }
-            compiled.extend(
-                workspace
-                    .hashes()
-                    .map(|(path, hash)| (path.to_owned(), hash)),
-            );
-            let of_plugins = workspace
-                .environment()
-                .plugins
-                .iter()
-                .flat_map(|plugin| plugin.files());
-            compiled.extend(of_plugins.map(|(path, bytes)| (path, blake3::hash(bytes))));
-            plans.insert(environment.clone(), runnable.pipelines);
-            if environment == manifest::DEFAULT_ENVIRONMENT || checked.is_none() {
-                checked = Some(workspace);
-            }
-        }
-        let workspace = checked.unwrap_or(first);
+        let CompiledEnvironments {
+            workspace,
+            plans,
+            missing_secrets,
+            source_hashes,
+        } = CompiledEnvironments::compile(tree, make_engine, now)?;
+
         let tested = plans
             .get(&workspace.environment().name)
             .map(Vec::as_slice)
             .unwrap_or_default();
         let missing_data = test_data::missing(tested, origin.commit.as_ref());
         let paths = inputs(&workspace, plans.values().flatten(), origin.commit.as_ref());
+
         let created = rfc3339(origin.created);
         let mut plan_layers = Ok(Vec::new());
         // The plans take about as long as everything else, so they begin first.
         let (boms, packed) = rayon::in_place_scope(|scope| {
             scope.spawn(|_| plan_layers = plan_documents(&plans));
-            let inventory = Inventory::of(&workspace, &plans, &created);
+            let inventory = SbomInventory::of(&workspace, &plans, &created);
             let texts: Vec<_> = paths
                 .iter()
                 .map(|path| (path, workspace.loaded_text(path)))
@@ -191,20 +162,21 @@ impl Contents {
             let (tree, settings) = (workspace.tree().as_ref(), Scope::of(workspace.manifest()));
             rayon::join(
                 || boms(&inventory),
-                || Packed::of(&paths, &read(tree, &texts)?, &settings, origin),
+                || PackedWorkspace::of(&paths, &read(tree, &texts)?, &settings, origin),
             )
         });
-        let Packed {
+        let PackedWorkspace {
             archive,
             files,
             is_changed,
         } = packed?;
+
         let contracts: Vec<ListedContract> =
             workspace.contracts().iter().map(listed_contract).collect();
         let mut layers = plan_layers?;
         layers.extend(boms?);
         layers.extend([
-            Layer::new(
+            ArtifactLayer::new(
                 CONTRACTS,
                 "application/vnd.runi.contracts.v1+json",
                 json(&contracts)?,
@@ -212,11 +184,12 @@ impl Contents {
             archive,
         ]);
         layers.sort_by(|a, b| a.blob.title().cmp(b.blob.title()));
-        let hashes = Hashes {
-            layers: layers.iter().map(Layer::hashed).collect(),
+
+        let hashes = HashManifest {
+            layers: layers.iter().map(ArtifactLayer::hashed).collect(),
             files,
         };
-        let hashes_layer = Layer::new(
+        let hashes_layer = ArtifactLayer::new(
             HASHES,
             "application/vnd.runi.hashes.v1+json",
             json(&hashes)?,
@@ -235,42 +208,13 @@ impl Contents {
                 .into_iter()
                 .map(|file| (file.path, Some(file.blake3))),
         );
-        let is_packed = |path: &str, hash: &blake3::Hash| {
-            inputs
-                .get(path)
-                .is_none_or(|packed| packed.as_deref() == Some(&*hash.to_hex()))
-        };
-        if let Some((path, _)) = compiled.iter().find(|(path, hash)| !is_packed(path, hash)) {
-            let source = io::Error::other("it has changed during the build; build again");
-            return Err(ArtifactError::Io {
-                action: "read",
-                path: path.into(),
-                source,
-            }
-            .into());
-        }
-        let manifest = workspace.manifest();
-        let version = manifest.version.map(|version| version.to_string());
-        let annotations = [
-            (TITLE, Some(manifest.name.clone())),
-            (VERSION, version),
-            (
-                REVISION,
-                origin.commit.as_ref().map(|commit| commit.id.clone()),
-            ),
-            (CREATED, Some(created)),
-            (artifact::ROOT, Some(root)),
-            (
-                artifact::BUILDER,
-                Some(format!("runi {}", env!("CARGO_PKG_VERSION"))),
-            ),
-            (artifact::UNCOMMITTED, is_changed.then(|| "true".to_owned())),
-        ]
-        .into_iter()
-        .filter_map(|(key, value)| Some((key.to_owned(), value?)))
-        .collect();
-        // Freeing them takes longer than writing the artifact. Without a thread, they are freed here.
+        check_unchanged(&source_hashes, &inputs)?;
+
+        let annotations = annotations(&workspace, origin, root, is_changed);
+        // Dropping these takes longer than writing the artifact. If no thread can be spawned, they
+        // are dropped here.
         drop(std::thread::Builder::new().spawn(move || drop((workspace, plans))));
+
         Ok(Self {
             layers,
             annotations,
@@ -286,29 +230,33 @@ impl Contents {
     /// # Errors
     /// When the layout cannot be written.
     pub fn write(&self, directory: &Path) -> Result<(), ArtifactError> {
-        let layout =
-            match Layout::create(directory).and_then(|layout| layout.artifacts().map(|_| layout)) {
-                Ok(layout) => layout,
-                Err(_) => {
-                    std::fs::remove_dir_all(directory)
-                        .map_err(ArtifactError::io("remove", directory))?;
-                    Layout::create(directory)?
-                }
-            };
+        let layout = match OciLayout::create(directory)
+            .and_then(|layout| layout.artifacts().map(|_| layout))
+        {
+            Ok(layout) => layout,
+            Err(_) => {
+                std::fs::remove_dir_all(directory)
+                    .map_err(ArtifactError::io("remove", directory))?;
+                OciLayout::create(directory)?
+            }
+        };
+
         // A task for each layer, because their sizes differ widely.
         self.layers
             .par_iter()
             .with_max_len(1)
             .try_for_each(|layer| layout.write_described(&layer.blob, &layer.bytes))?;
+
         let layers = self.layers.iter().map(|layer| layer.blob.clone()).collect();
-        let manifest = Manifest {
+        let manifest = OciManifest {
             annotations: self.annotations.clone(),
-            ..Manifest::new(PIPELINE, layers)
+            ..OciManifest::new(PIPELINE, layers)
         };
         let mut written = layout.write_manifest(&manifest)?;
         if let Some(version) = self.annotations.get(VERSION) {
             written = written.annotated(TAG, version);
         }
+
         layout.update_index(|index| {
             // Signatures of the same artifact stay valid.
             if !index
@@ -324,16 +272,137 @@ impl Contents {
     }
 }
 
+/// A workspace, compiled in each of its environments.
+struct CompiledEnvironments {
+    /// In the default environment, or else in the first one.
+    workspace: Workspace,
+    plans: PlansByEnvironment,
+    missing_secrets: BTreeSet<String>,
+    /// The path and hash of every file, as the compiler read it.
+    source_hashes: Vec<(String, blake3::Hash)>,
+}
+
+impl CompiledEnvironments {
+    fn compile(
+        tree: &Arc<dyn FileTree>,
+        make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
+        now: i64,
+    ) -> Result<Self, ContentsError> {
+        let first = Workspace::with_tree(Arc::clone(tree), None)?;
+        let environments: Vec<String> = first.manifest().environments.keys().cloned().collect();
+        let mut plans = PlansByEnvironment::new();
+        let (mut checked, mut missing_secrets) = (None, BTreeSet::new());
+        let mut source_hashes: Vec<(String, blake3::Hash)> = Vec::new();
+
+        for environment in environments {
+            let mut workspace = Workspace::with_tree(Arc::clone(tree), Some(&environment))?
+                .at_time(now)
+                .comparing_contents();
+            let report = workspace.check(make_engine)?;
+            let runnable = workspace.runnable(&*make_engine(), &report, &[], true)?;
+
+            let secrets = report
+                .diagnostics
+                .iter()
+                .filter(|found| found.code == MISSING_SECRET.id);
+            missing_secrets.extend(secrets.map(|found| found.message.clone()));
+            if !runnable.is_ready() {
+                return Err(ContentsError::Problems {
+                    environment,
+                    errors: runnable.errors,
+                    sources: report.sources,
+                });
+            }
+
+            source_hashes.extend(
+                workspace
+                    .hashes()
+                    .map(|(path, hash)| (path.to_owned(), hash)),
+            );
+            let of_plugins = workspace
+                .environment()
+                .plugins
+                .iter()
+                .flat_map(|plugin| plugin.files());
+            source_hashes.extend(of_plugins.map(|(path, bytes)| (path, blake3::hash(bytes))));
+
+            plans.insert(environment.clone(), runnable.pipelines);
+            if environment == manifest::DEFAULT_ENVIRONMENT || checked.is_none() {
+                checked = Some(workspace);
+            }
+        }
+
+        let workspace = checked.unwrap_or(first);
+        Ok(Self {
+            workspace,
+            plans,
+            missing_secrets,
+            source_hashes,
+        })
+    }
+}
+
+/// Fails if a file changed between compiling and packing it.
+fn check_unchanged(
+    compiled: &[(String, blake3::Hash)],
+    inputs: &FileHashes,
+) -> Result<(), ArtifactError> {
+    let is_packed = |path: &str, hash: &blake3::Hash| {
+        inputs
+            .get(path)
+            .is_none_or(|packed| packed.as_deref() == Some(&*hash.to_hex()))
+    };
+    if let Some((path, _)) = compiled.iter().find(|(path, hash)| !is_packed(path, hash)) {
+        let source = io::Error::other("it has changed during the build; build again");
+        return Err(ArtifactError::Io {
+            action: "read",
+            path: path.into(),
+            source,
+        });
+    }
+    Ok(())
+}
+
+/// The manifest's annotations. `root` is the hash of `hashes.json`.
+fn annotations(
+    workspace: &Workspace,
+    origin: &BuildOrigin,
+    root: String,
+    is_changed: bool,
+) -> BTreeMap<String, String> {
+    let manifest = workspace.manifest();
+    let version = manifest.version.map(|version| version.to_string());
+
+    [
+        (TITLE, Some(manifest.name.clone())),
+        (VERSION, version),
+        (
+            REVISION,
+            origin.commit.as_ref().map(|commit| commit.id.clone()),
+        ),
+        (CREATED, Some(rfc3339(origin.created))),
+        (artifact::ROOT, Some(root)),
+        (
+            artifact::BUILDER,
+            Some(format!("runi {}", env!("CARGO_PKG_VERSION"))),
+        ),
+        (artifact::UNCOMMITTED, is_changed.then(|| "true".to_owned())),
+    ]
+    .into_iter()
+    .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+    .collect()
+}
+
 /// A layer with its hashes, which are computed once.
 #[derive(Debug)]
-struct Layer {
+struct ArtifactLayer {
     blob: Descriptor,
-    /// In hex digits.
+    /// Hex-encoded.
     blake3: String,
     bytes: Vec<u8>,
 }
 
-impl Layer {
+impl ArtifactLayer {
     fn new(title: &str, media_type: &str, bytes: Vec<u8>) -> Self {
         Self {
             blob: Descriptor::of(media_type, &bytes).annotated(TITLE, title),
@@ -353,25 +422,25 @@ impl Layer {
     }
 }
 
-/// What an artifact has of the files of its workspace.
-struct Packed {
-    archive: Layer,
+/// The workspace files as an archive layer, with their hashes.
+struct PackedWorkspace {
+    archive: ArtifactLayer,
     files: Vec<HashedFile>,
     /// Whether they differ from the commit.
     is_changed: bool,
 }
 
-impl Packed {
+impl PackedWorkspace {
     fn of(
         paths: &BTreeSet<String>,
-        files: &Files,
+        files: &FileContents,
         scope: &Scope,
-        origin: &Origin,
+        origin: &BuildOrigin,
     ) -> Result<Self, ArtifactError> {
         let (archive, (hashed, is_changed)) = rayon::join(
             || {
                 archive::write(files).map(|bytes| {
-                    Layer::new(WORKSPACE, "application/vnd.runi.workspace.v1.tar", bytes)
+                    ArtifactLayer::new(WORKSPACE, "application/vnd.runi.workspace.v1.tar", bytes)
                 })
             },
             || {
@@ -388,6 +457,7 @@ impl Packed {
                 )
             },
         );
+
         Ok(Self {
             archive: archive.map_err(|error| ArtifactError::damaged(WORKSPACE, error))?,
             files: hashed,
@@ -397,12 +467,12 @@ impl Packed {
 }
 
 /// The compiled scenarios of each environment.
-fn plan_documents(plans: &Plans) -> Result<Vec<Layer>, ArtifactError> {
+fn plan_documents(plans: &PlansByEnvironment) -> Result<Vec<ArtifactLayer>, ArtifactError> {
     let plan = |(environment, pipelines): (&String, &Vec<Pipeline>)| {
         let title = plans::title(environment);
         let bytes =
             plans::write(pipelines).map_err(|error| ArtifactError::damaged(&title, error))?;
-        Ok(Layer::new(
+        Ok(ArtifactLayer::new(
             &title,
             "application/vnd.runi.plan.v1+json+zstd",
             bytes,
@@ -412,16 +482,16 @@ fn plan_documents(plans: &Plans) -> Result<Vec<Layer>, ArtifactError> {
 }
 
 /// The bills of materials.
-fn boms(inventory: &Inventory) -> Result<[Layer; 2], ArtifactError> {
+fn boms(inventory: &SbomInventory) -> Result<[ArtifactLayer; 2], ArtifactError> {
     let uuid = inventory.uuid();
     Ok([
-        Layer::new(
+        ArtifactLayer::new(
             "sbom.cdx.json",
             "application/vnd.cyclonedx+json",
             cyclonedx::document(inventory, uuid)
                 .map_err(|error| ArtifactError::damaged("sbom.cdx.json", error))?,
         ),
-        Layer::new(
+        ArtifactLayer::new(
             "sbom.spdx.json",
             "application/spdx+json",
             json(&spdx::document(inventory, uuid))?,
@@ -441,11 +511,12 @@ fn listed_contract(entry: &ContractEntry) -> ListedContract {
 fn inputs<'p>(
     workspace: &Workspace,
     pipelines: impl Iterator<Item = &'p Pipeline>,
-    commit: Option<&Commit>,
+    commit: Option<&SourceCommit>,
 ) -> BTreeSet<String> {
     let mut paths: BTreeSet<String> = workspace.paths().map(str::to_owned).collect();
     paths.extend(workspace.plugin_paths());
     paths.extend([manifest::FILE.to_owned(), "Runi.lock".to_owned()]);
+
     for pipeline in pipelines {
         paths.extend(
             pipeline
@@ -461,7 +532,8 @@ fn inputs<'p>(
                 .cloned(),
         );
     }
-    // These directories have secrets of git and of Runi.
+
+    // Hidden directories such as `.git` and `.runi` can contain secrets.
     paths.retain(|path| path.split('/').all(|part| !part.starts_with('.')));
     paths
 }
@@ -470,14 +542,15 @@ fn inputs<'p>(
 fn read(
     tree: &dyn FileTree,
     texts: &[(&String, Option<Arc<str>>)],
-) -> Result<Files, ArtifactError> {
+) -> Result<FileContents, ArtifactError> {
     let read = |(path, text): &(&String, Option<Arc<str>>)| match (text, tree.disk_root()) {
         (Some(text), _) => Ok(text.as_bytes().to_vec()),
         (None, Some(root)) => runi_state::read_file(root, path, MAX_FILE),
         (None, None) => tree.read(path),
     };
     let contents: Vec<io::Result<Vec<u8>>> = texts.par_iter().map(read).collect();
-    let mut files = Files::new();
+
+    let mut files = FileContents::new();
     for (&(path, _), content) in texts.iter().zip(contents) {
         match content {
             Ok(bytes) => {

@@ -1,9 +1,9 @@
-//! Small documents of a registry: lists of tags and manifests. They have a limit, because a registry could send endless ones.
+//! Reads tag lists, manifests and referrers from a registry, with pagination and size limits.
 
 use crate::bundle;
-use crate::connection::{Answer, Remote, Request};
+use crate::connection::{RegistryClient, RegistryRequest, RegistryResponse};
 use crate::error::ArtifactError;
-use crate::oci::{Digest, INDEX, Index, MANIFEST};
+use crate::oci::{Digest, INDEX, MANIFEST, OciIndex};
 use reqwest::header::LINK;
 use reqwest::{Method, Url};
 use runi_model::scalar::Version;
@@ -17,11 +17,11 @@ const MAX_PAGES: usize = 1_000;
 const MAX_LIST: usize = 64 << 20;
 
 #[derive(Deserialize)]
-struct Tags {
+struct TagList {
     tags: Option<Vec<String>>,
 }
 
-impl Remote {
+impl RegistryClient {
     /// The versions among the tags.
     pub(crate) fn versions(&self) -> Result<Vec<Version>, ArtifactError> {
         Ok(self
@@ -34,10 +34,11 @@ impl Remote {
     pub(crate) fn tags(&self) -> Result<Vec<String>, ArtifactError> {
         let mut tags: Vec<String> = Vec::new();
         self.pages(&format!("tags/list?n={PAGE}"), "application/json", |json| {
-            let page = serde_json::from_slice::<Tags>(json)
+            let page = serde_json::from_slice::<TagList>(json)
                 .map_err(|error| ArtifactError::damaged("the list of tags", error))?;
             let page = page.tags.unwrap_or_default();
-            // A full page need not have a link. Some registries ignore where to go on, and send the first page again.
+            // A full page may lack a `Link` header. Some registries ignore `last` and repeat the
+            // first page.
             let last = page
                 .last()
                 .filter(|last| page.len() >= PAGE && tags.last() != Some(*last));
@@ -52,12 +53,12 @@ impl Remote {
     pub(crate) fn manifest(&self, reference: &str) -> Result<Option<Vec<u8>>, ArtifactError> {
         let url = self.url(&format!("manifests/{reference}"))?;
         let bytes = self
-            .call(&Request::new(
+            .call(&RegistryRequest::new(
                 Method::GET,
                 url,
                 &format!("{MANIFEST}, {INDEX}"),
             ))?
-            .map(|answer| answer.body);
+            .map(|response| response.body);
         let is_wrong = |bytes: &Vec<u8>| {
             reference
                 .parse::<Digest>()
@@ -76,7 +77,7 @@ impl Remote {
     pub(crate) fn referrers(&self, subject: &Digest) -> Result<Vec<Digest>, ArtifactError> {
         let mut digests = Vec::new();
         let mut read = |json: &[u8]| -> Result<Option<String>, ArtifactError> {
-            let index: Index = serde_json::from_slice(json)
+            let index: OciIndex = serde_json::from_slice(json)
                 .map_err(|error| ArtifactError::damaged("the list of signatures", error))?;
             let signatures = index
                 .manifests
@@ -85,7 +86,7 @@ impl Remote {
             digests.extend(signatures.map(|entry| entry.digest));
             Ok(None)
         };
-        // A registry without an interface for them has an index with this tag.
+        // Registries without the referrers API use a fallback tag.
         if !self.pages(&format!("referrers/{subject}"), INDEX, &mut read)?
             && let Some(index) = self.manifest(&format!("sha256-{}", subject.hex()))?
         {
@@ -94,7 +95,8 @@ impl Remote {
         Ok(digests)
     }
 
-    /// Calls `read` with each page of a list, and returns whether the list exists. `read` can say where a page without a link goes on.
+    /// Calls `read` with each page, and returns whether the list exists. `read` may return the next
+    /// URL for a page that has no `Link` header.
     fn pages(
         &self,
         path: &str,
@@ -103,31 +105,36 @@ impl Remote {
     ) -> Result<bool, ArtifactError> {
         let (mut url, mut size): (Url, usize) = (self.url(path)?, 0);
         for page in 0..MAX_PAGES {
-            let Some(answer) = self.call(&Request::new(Method::GET, url.clone(), accept))? else {
-                // A part of a list could hide the newest version.
+            let Some(response) =
+                self.call(&RegistryRequest::new(Method::GET, url.clone(), accept))?
+            else {
+                // A partial list could hide the newest version.
                 return if page == 0 {
                     Ok(false)
                 } else {
                     Err(self.failed(format!("a page of `{path}` is missing")))
                 };
             };
-            size += answer.body.len();
+
+            size += response.body.len();
             if size > MAX_LIST {
                 break;
             }
-            let guessed = read(&answer.body)?;
-            let Some(next) = next_page(&answer).or(guessed.as_deref()) else {
+
+            let guessed = read(&response.body)?;
+            let Some(next) = next_page(&response).or(guessed.as_deref()) else {
                 return Ok(true);
             };
             url = url.join(next).map_err(|error| self.failed(error))?;
         }
+
         Err(self.failed(format!("the list `{path}` does not end")))
     }
 }
 
-/// The address in `Link: <ADDRESS>; rel="next"`.
-fn next_page(answer: &Answer) -> Option<&str> {
-    let mut links = answer
+/// The URL in `Link: <ADDRESS>; rel="next"`.
+fn next_page(response: &RegistryResponse) -> Option<&str> {
+    let mut links = response
         .header(LINK)
         .flat_map(|header| header.split('<'))
         .filter_map(|link| link.split_once('>'));

@@ -3,22 +3,23 @@
 use runi_model::diagnostic::Code;
 use runi_model::diagnostics::{artifacts, run};
 use runi_model::error::MissingFeature;
-use runi_model::scalar::Version;
+use runi_model::scalar::{Date, Version};
 use std::io;
 use std::path::{Path, PathBuf};
 
 pub(crate) const NO_KEYLESS: MissingFeature = MissingFeature::new("keyless", "keyless signatures");
 
+/// Why an artifact cannot be read, written, signed or transferred.
 #[derive(Debug, thiserror::Error)]
 pub enum ArtifactError {
-    /// Its bytes are not those that its digests promise, or they cannot be read.
+    /// The bytes do not match their digests, or cannot be parsed.
     #[error("`{what}` is damaged: {reason}")]
     Damaged { what: String, reason: String },
     #[error("{0}")]
     NotFound(String),
     #[error("the registry `{host}` has failed: {reason}")]
     Registry { host: String, reason: String },
-    /// An artifact cannot be copied to this place.
+    /// The destination cannot hold the artifact.
     #[error("{0}")]
     WrongTarget(String),
     #[error("{0}")]
@@ -27,7 +28,7 @@ pub enum ArtifactError {
     MissingFeature(#[from] MissingFeature),
     #[error("`{name}` {version} was already published with other contents")]
     AlreadyPublished { name: String, version: String },
-    /// A registry may hide newer versions.
+    /// A possible rollback attack: the registry offers an older version than before.
     #[error(
         "`{reference}` has only {found}, but {known} was pulled before; to go back, name it: `{name}`"
     )]
@@ -63,7 +64,7 @@ impl ArtifactError {
         }
     }
 
-    /// `None` if the arguments are the reason.
+    /// The diagnostic code. `None` for usage errors.
     #[must_use]
     pub fn code(&self) -> Option<&'static Code> {
         match self {
@@ -78,4 +79,65 @@ impl ArtifactError {
             Self::WrongTarget(_) => None,
         }
     }
+}
+
+/// Why an artifact, an output or a signature does not satisfy a trust policy.
+#[derive(Debug, thiserror::Error)]
+pub enum VerifyError {
+    #[error(transparent)]
+    Artifact(#[from] ArtifactError),
+    #[error("this is the artifact of `{found}`, not of `{expected}`")]
+    WrongWorkspace { found: String, expected: String },
+    #[error("it was made on {signed}, but this machine has {today}; correct the clock")]
+    ClockBehind { signed: Date, today: Date },
+
+    #[error("nobody has signed it")]
+    Unsigned,
+    /// The reasons why each of the signatures was ignored.
+    #[error("{}", .0.join("; "))]
+    NoTrustedSignature(Vec<String>),
+    #[error("no key is trusted here: `[keys]` is empty")]
+    NoTrustedKeys,
+    /// The key is expired, revoked, or not allowed to sign this.
+    #[error("the key `{name}` {reason}")]
+    KeyRejected { name: String, reason: String },
+    #[error("a signature is invalid, or by a key that is not trusted ({hint})")]
+    UntrustedKey { hint: String },
+    #[error("`[keys]` does not trust {0}")]
+    UntrustedIdentity(String),
+    #[error("`trusted_root` is not valid: {0}")]
+    InvalidTrustedRoot(String),
+    #[error("the signature of an identity is not valid: {0}")]
+    InvalidKeylessSignature(String),
+    #[error("the statement is damaged: {0}")]
+    MalformedStatement(serde_json::Error),
+
+    #[error("no trusted key has signed where it comes from")]
+    MissingProvenance,
+    #[error("the signed statement contradicts the artifact")]
+    ContradictoryProvenance,
+    #[error(
+        "it contains files that were not committed, and `[policy]` does not have `allow_uncommitted = true`"
+    )]
+    UncommittedFiles,
+    #[error(
+        "it was not built from a commit, and `[policy]` does not have `allow_uncommitted = true`"
+    )]
+    NoCommit,
+    #[error("no trusted key has signed that its tests passed")]
+    MissingTestResults,
+    #[error("{} failed: {}", .0.len(), .0.join(", "))]
+    FailedTests(Vec<String>),
+    #[error(
+        "no trusted key has signed what has changed since an earlier version; use `runi artifact sign --against`"
+    )]
+    MissingChanges,
+    #[error("a change since {since} is denied")]
+    DeniedChange { since: String },
+
+    #[error("no signature here is about this file")]
+    UnsignedOutput,
+    /// The content is signed, but as the output at another path.
+    #[error("this is the signed content of `{0}`")]
+    MovedOutput(String),
 }

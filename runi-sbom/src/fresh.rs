@@ -1,10 +1,11 @@
-//! Remembers from which files the artifact of a workspace was built, so that an unchanged workspace is not built again.
+//! The build cache: records an artifact's inputs, so that an unchanged workspace is not rebuilt.
 //!
-//! The record is sealed with the user's key. Otherwise a repository could contain an artifact that was built from something else.
+//! The record is sealed with the user's key. Otherwise a repository could contain an artifact that
+//! was built from something else.
 
 use crate::artifact::Artifact;
-use crate::contents::Origin;
-use crate::reference::Reference;
+use crate::contents::BuildOrigin;
+use crate::reference::ArtifactReference;
 use rayon::prelude::*;
 use runi_lang::workspace::files::Scope;
 use runi_lang::workspace::{FileTree, build_key, manifest};
@@ -23,7 +24,7 @@ const MAX_BYTES: usize = 64 << 20;
 pub type FileHashes = BTreeMap<String, Option<String>>;
 
 #[derive(Serialize, Deserialize)]
-struct Record {
+struct BuildCacheRecord {
     /// The files that were read, and those that were missing.
     files: BTreeSet<String>,
     seal: String,
@@ -31,22 +32,22 @@ struct Record {
 
 /// What an artifact depends on, apart from the files of its workspace.
 #[derive(Debug)]
-pub struct Inputs<'i> {
+pub struct BuildInputs<'i> {
     pub root: &'i Path,
     pub tree: &'i dyn FileTree,
-    pub origin: &'i Origin,
-    /// A release may have ended since yesterday.
+    pub origin: &'i BuildOrigin,
+    /// A privacy release may have expired since the last build.
     pub today: Date,
 }
 
-impl Inputs<'_> {
+impl BuildInputs<'_> {
     /// The artifact in `layout`, if nothing has changed since it was built.
     #[must_use]
     pub fn fresh(&self, layout: &Path) -> Option<Artifact> {
         let record = runi_state::readable_path(self.root, "").ok()?;
-        let record: Record =
+        let record: BuildCacheRecord =
             serde_json::from_slice(&runi_state::read_file(&record, FILE, MAX_BYTES).ok()?).ok()?;
-        let artifact = Artifact::open(&Reference::newest(layout)).ok()?;
+        let artifact = Artifact::open(&ArtifactReference::newest(layout)).ok()?;
         let mut files = record.files;
         files.extend(self.listed()?);
         let hash = |path: String| match runi_state::read_file(self.root, &path, MAX_BYTES) {
@@ -59,7 +60,8 @@ impl Inputs<'_> {
         is_same.then_some(artifact)
     }
 
-    /// Remembers that an artifact was built from these inputs and `files`. They are not read again, because they may have changed since.
+    /// Remembers that an artifact was built from these inputs and `files`. They are not read again,
+    /// because they may have changed since.
     ///
     /// # Errors
     /// When the record cannot be written.
@@ -68,7 +70,7 @@ impl Inputs<'_> {
             return Ok(());
         };
         let path = runi_state::writable_path(self.root, FILE)?;
-        let text = serde_json::to_vec(&Record {
+        let text = serde_json::to_vec(&BuildCacheRecord {
             files: files.into_keys().collect(),
             seal,
         })
@@ -76,7 +78,8 @@ impl Inputs<'_> {
         runi_state::write_file(&path, &text).map_err(|source| StateError { path, source })
     }
 
-    /// The files of the workspace that exist now. `None` if some are left out, because a build may refuse them.
+    /// The workspace files that exist now. `None` if some are left out, because a build may reject
+    /// them.
     fn listed(&self) -> Option<impl Iterator<Item = String>> {
         let text = self.tree.read(manifest::FILE).ok()?;
         let manifest = manifest::read(manifest::FILE, &String::from_utf8_lossy(&text)).manifest;
@@ -95,6 +98,7 @@ impl Inputs<'_> {
                 .update(&(bytes.len() as u64).to_le_bytes())
                 .update(bytes);
         };
+
         add(&build_key());
         add(artifact.digest().hex().as_bytes());
         add(self.today.to_string().as_bytes());
@@ -109,6 +113,7 @@ impl Inputs<'_> {
             add(path.as_bytes());
             add(hash.as_deref().unwrap_or("missing").as_bytes());
         }
+
         let key = UserKey::for_workspace(self.root)?;
         Some(
             key.seal("artifact", hasher.finalize().as_bytes())

@@ -1,7 +1,8 @@
-//! Signatures without a key: Sigstore certifies for a few minutes who somebody is, such as a workflow on GitHub, and a public log proves when
-//! the signature was made. Only signing needs the network.
+//! [Keyless signing](https://docs.sigstore.dev/cosign/signing/overview/): Sigstore issues a
+//! short-lived certificate for an OIDC identity, such as a GitHub workflow, and a transparency log
+//! proves when the signature was made. Verification works offline.
 
-use crate::error::ArtifactError;
+use crate::error::{ArtifactError, VerifyError};
 use runi_lang::workspace::manifest::Identity;
 use runi_model::error::with_causes;
 use sigstore_sign::oidc::IdentityToken;
@@ -15,7 +16,7 @@ use tokio::runtime::Runtime;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Signs as the identity that this machine has.
+/// Signs with the ambient OIDC identity of a CI job.
 pub struct IdentitySigner {
     /// The identity that is expected.
     identity: Identity,
@@ -40,10 +41,11 @@ fn failed(reason: impl fmt::Display) -> ArtifactError {
 }
 
 impl IdentitySigner {
-    /// `signing_config` and `trusted_root` are the documents of a private Sigstore. Without them, it is the public one.
+    /// `signing_config` and `trusted_root` are the JSON documents of a private Sigstore deployment.
+    /// The default is the public instance.
     ///
     /// # Errors
-    /// When this machine has no identity, or when a document is not valid.
+    /// When there is no ambient identity, or a document is invalid.
     pub fn new(
         identity: Identity,
         signing_config: Option<&str>,
@@ -63,6 +65,7 @@ impl IdentitySigner {
             .async_config()
             .build()
             .map_err(failed)?;
+
         let signer = Self {
             identity,
             trusted_root,
@@ -72,7 +75,8 @@ impl IdentitySigner {
                 .build()
                 .map_err(failed)?,
         };
-        // A missing permission should be known before the tests run.
+
+        // Report a missing permission before the tests run.
         signer.token()?;
         Ok(signer)
     }
@@ -81,7 +85,7 @@ impl IdentitySigner {
         &self.identity.identity
     }
 
-    /// Proves to Sigstore who this is. It is only valid for some minutes.
+    /// Fetches a fresh OIDC token. It expires within minutes.
     fn token(&self) -> Result<IdentityToken, ArtifactError> {
         let token = self.runtime.block_on(async {
             tokio::time::timeout(TIMEOUT, IdentityToken::detect_ambient()).await
@@ -105,7 +109,8 @@ impl IdentitySigner {
             .block_on(signer.sign_raw_statement(statement))
             .map_err(|error| failed(with_causes(&error)))?;
         let json = bundle.to_json().map_err(failed)?;
-        let certified = Certified::verify(&json, self.trusted_root.as_deref()).map_err(failed)?;
+        let certified =
+            CertifiedIdentity::verify(&json, self.trusted_root.as_deref()).map_err(failed)?;
         if !certified.is(&self.identity) {
             let repository = self
                 .identity
@@ -122,16 +127,16 @@ impl IdentitySigner {
     }
 }
 
-/// Who has signed, as Sigstore has certified it.
+/// The signer named in a verified Sigstore certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Certified {
+pub(crate) struct CertifiedIdentity {
     identity: String,
     issuer: String,
-    /// The address of the repository whose workflow it was.
+    /// The URL of the repository that ran the workflow.
     repository: Option<String>,
 }
 
-impl fmt::Display for Certified {
+impl fmt::Display for CertifiedIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}`", self.identity)?;
         if let Some(repository) = &self.repository {
@@ -141,20 +146,21 @@ impl fmt::Display for Certified {
     }
 }
 
-impl Certified {
-    /// Verifies the certificate, the entry in the log and the signature. Whether the statement is about the right thing is up to the caller.
-    pub(crate) fn verify(bundle: &str, trusted_root: Option<&str>) -> Result<Self, String> {
+impl CertifiedIdentity {
+    /// Verifies the certificate, the transparency log entry and the signature. The caller must
+    /// check the statement's subject.
+    pub(crate) fn verify(bundle: &str, trusted_root: Option<&str>) -> Result<Self, VerifyError> {
         let root = match trusted_root {
             Some(json) => TrustedRoot::from_json(json)
-                .map_err(|error| format!("`trusted_root` is not valid: {error}"))?,
+                .map_err(|error| VerifyError::InvalidTrustedRoot(error.to_string()))?,
             None => TrustedRoot::from_embedded(SigstoreInstance::PublicGood)
-                .map_err(|error| error.to_string())?,
+                .map_err(|error| VerifyError::InvalidTrustedRoot(error.to_string()))?,
         };
-        let invalid = |reason: &dyn fmt::Display| {
-            format!("the signature of an identity is not valid: {reason}")
-        };
+        let invalid =
+            |reason: &dyn fmt::Display| VerifyError::InvalidKeylessSignature(reason.to_string());
         let verifier = Verifier::new(&root)
-            .map_err(|error| format!("`trusted_root` is not valid: {error}"))?;
+            .map_err(|error| VerifyError::InvalidTrustedRoot(error.to_string()))?;
+
         let bundle = Bundle::from_json(bundle).map_err(|error| invalid(&error))?;
         let payload = match &bundle.content {
             SignatureContent::DsseEnvelope(envelope) => envelope.payload.as_bytes(),
@@ -167,6 +173,7 @@ impl Certified {
             .iter()
             .find_map(|subject| subject.digest.sha256);
         let subject = subject.ok_or_else(|| invalid(&"its statement is about nothing"))?;
+
         let result = verifier
             .verify(subject, &bundle, &VerificationPolicy::any_identity())
             .map_err(|error| invalid(&with_causes(&error)))?;
@@ -188,7 +195,7 @@ impl Certified {
             Some(start) => self.identity.starts_with(start),
             None => self.identity == trusted.identity,
         };
-        // Other repositories can call a workflow that is public.
+        // Any repository can call a public reusable workflow.
         let is_own = trusted
             .repository()
             .is_none_or(|repository| self.repository.as_deref() == Some(repository));

@@ -2,7 +2,7 @@
 //!
 //! Both types are uninhabited, so such a build can neither create nor accept a keyless signature.
 
-use crate::error::{ArtifactError, NO_KEYLESS};
+use crate::error::{ArtifactError, NO_KEYLESS, VerifyError};
 use runi_lang::workspace::manifest::Identity;
 use std::fmt;
 
@@ -26,11 +26,11 @@ impl IdentitySigner {
     }
 }
 
-pub(crate) enum Certified {}
+pub(crate) enum CertifiedIdentity {}
 
-impl Certified {
-    pub(crate) fn verify(_: &str, _: Option<&str>) -> Result<Self, String> {
-        Err(NO_KEYLESS.to_string())
+impl CertifiedIdentity {
+    pub(crate) fn verify(_: &str, _: Option<&str>) -> Result<Self, VerifyError> {
+        Err(ArtifactError::from(NO_KEYLESS).into())
     }
 
     pub(crate) fn is(&self, _: &Identity) -> bool {
@@ -38,7 +38,7 @@ impl Certified {
     }
 }
 
-impl fmt::Display for Certified {
+impl fmt::Display for CertifiedIdentity {
     fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {}
     }

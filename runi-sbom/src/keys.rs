@@ -1,4 +1,5 @@
-//! ECDSA keys on the curve P-256, in the formats of OpenSSL: PKCS#8 for private keys, SubjectPublicKeyInfo for public ones.
+//! ECDSA P-256 keys in OpenSSL's formats: [PKCS #8](https://www.rfc-editor.org/rfc/rfc5958) for
+//! private keys, and SubjectPublicKeyInfo for public keys.
 
 use crate::error::ArtifactError;
 use base64::Engine as _;
@@ -27,7 +28,7 @@ impl SigningKey {
         Self(p256::elliptic_curve::Generate::generate())
     }
 
-    /// The key that follows from a secret number. `None` if it is no valid key, which is very unlikely.
+    /// The key with this secret scalar. `None` in the very unlikely case that it is out of range.
     #[must_use]
     pub fn from_secret(secret: &[u8; 32]) -> Option<Self> {
         p256::ecdsa::SigningKey::from_slice(secret).ok().map(Self)
@@ -60,7 +61,7 @@ impl SigningKey {
     /// Encrypts the key with a passphrase, as a PEM file.
     ///
     /// # Errors
-    /// When the operating system has no random numbers.
+    /// When the system's random number generator fails.
     pub fn to_pem(&self, passphrase: &str) -> Result<Zeroizing<String>, ArtifactError> {
         self.0
             .to_pkcs8_encrypted_pem(passphrase, LineEnding::LF)
@@ -69,7 +70,7 @@ impl SigningKey {
             })
     }
 
-    /// The key as a PEM file without a passphrase, for places that only its owner can read.
+    /// The key as unencrypted PEM. Store it where only its owner can read it.
     ///
     /// # Errors
     /// When there is not enough memory.
@@ -79,7 +80,7 @@ impl SigningKey {
         })
     }
 
-    /// The key in the binary form of PKCS#8.
+    /// The key as PKCS #8 DER.
     ///
     /// # Errors
     /// As [`Self::to_plain_pem`].
@@ -95,18 +96,19 @@ impl SigningKey {
         PublicKey(*self.0.verifying_key())
     }
 
-    /// The signature in ASN.1. Equal messages have equal signatures (RFC 6979).
+    /// A DER-encoded [deterministic](https://www.rfc-editor.org/rfc/rfc6979) signature.
     pub(crate) fn sign(&self, message: &[u8]) -> Vec<u8> {
         let signature: DerSignature = self.0.sign(message);
         signature.as_bytes().to_vec()
     }
 }
 
+/// An ECDSA P-256 verification key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublicKey(VerifyingKey);
 
 impl PublicKey {
-    /// Reads the text of [`Self::to_base64`].
+    /// Parses Base64-encoded DER, as written by [`Self::to_base64`].
     ///
     /// # Errors
     /// When it is not a public key for P-256.
@@ -133,13 +135,13 @@ impl PublicKey {
         BASE64.encode(self.to_der())
     }
 
-    /// The name of the key in a signature: the SHA-256 of its DER form in Base64.
+    /// The key hint in a bundle: the Base64-encoded SHA-256 digest of the DER encoding.
     #[must_use]
     pub fn hint(self) -> String {
         BASE64.encode(Sha256::digest(self.to_der()))
     }
 
-    /// The first half of its SHA-256 in hex digits, for names of files.
+    /// The first 32 hex digits of the key's SHA-256 digest, for file names.
     #[must_use]
     pub fn fingerprint(self) -> String {
         hex::encode(Sha256::digest(self.to_der()))

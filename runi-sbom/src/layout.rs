@@ -1,10 +1,11 @@
-//! An OCI image layout: a directory with `oci-layout`, `index.json`, and blobs that are named by their digests.
+//! An [OCI image layout](https://github.com/opencontainers/image-spec/blob/main/image-layout.md): a
+//! directory with `oci-layout`, `index.json` and content-addressed blobs.
 //!
-//! Blobs are written before the index, which is replaced as a whole. So a reader sees an artifact completely or not at all, and whoever was
-//! interrupted can start again.
+//! Blobs are written first, and then the index is replaced atomically. Readers never see a partial
+//! artifact, and an interrupted write can be repeated.
 
 use crate::error::ArtifactError;
-use crate::oci::{Descriptor, Digest, EMPTY_CONFIG, Index, MANIFEST, Manifest, PIPELINE};
+use crate::oci::{Descriptor, Digest, EMPTY_CONFIG, MANIFEST, OciIndex, OciManifest, PIPELINE};
 use runi_model::scalar::Version;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -22,15 +23,16 @@ const BLOBS: &str = "blobs/sha256";
 const MAX_DOCUMENT: usize = 4 << 20;
 /// The maximum size of a layer in bytes.
 pub(crate) const MAX_BLOB: usize = 2 << 30;
-/// A blob is read in parts of this size, in bytes. They fit into the cache of a processor.
+/// Blobs are read in chunks of this many bytes, which fit into the CPU cache.
 const PART: usize = 256 << 10;
 
+/// A directory that stores artifacts and their signatures.
 #[derive(Debug, Clone)]
-pub struct Layout {
+pub struct OciLayout {
     root: PathBuf,
 }
 
-impl Layout {
+impl OciLayout {
     /// # Errors
     /// When the directory is not an OCI image layout.
     pub fn open(root: impl Into<PathBuf>) -> Result<Self, ArtifactError> {
@@ -76,7 +78,7 @@ impl Layout {
         Ok((directory, layout))
     }
 
-    /// A layout, or an empty place for one. Nothing is written.
+    /// Opens a layout, or accepts an empty directory for one. Writes nothing.
     pub(crate) fn target(root: impl Into<PathBuf>) -> Result<Self, ArtifactError> {
         let layout = Self { root: root.into() };
         if layout.root.join(MARKER).exists() {
@@ -103,7 +105,7 @@ impl Layout {
         &self.root
     }
 
-    /// A link could lead to any other file, and the layout may come from a stranger.
+    /// The layout may be untrusted, so symbolic links are not followed.
     fn write_file(&self, name: &str, bytes: &[u8]) -> Result<(), ArtifactError> {
         let path = self.root.join(name);
         let safe = runi_state::path_without_links(&self.root, name);
@@ -111,25 +113,26 @@ impl Layout {
             .map_err(ArtifactError::io("write", &path))
     }
 
-    pub(crate) fn index(&self) -> Result<Index, ArtifactError> {
+    pub(crate) fn index(&self) -> Result<OciIndex, ArtifactError> {
         let path = self.root.join(INDEX_FILE);
         let bytes = match runi_state::read_file(&self.root, INDEX_FILE, MAX_DOCUMENT) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Index::default()),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(OciIndex::default()),
             read => read.map_err(ArtifactError::io("read", &path))?,
         };
         serde_json::from_slice(&bytes)
             .map_err(|error| ArtifactError::damaged(path.display(), error))
     }
 
-    /// The artifacts in the layout with their manifests. What the index says about them is not signed, so only the manifests count.
-    pub(crate) fn artifacts(&self) -> Result<Vec<(Descriptor, Manifest)>, ArtifactError> {
+    /// The artifacts with their manifests. The index is unsigned, so only the manifests are
+    /// trusted.
+    pub(crate) fn artifacts(&self) -> Result<Vec<(Descriptor, OciManifest)>, ArtifactError> {
         self.artifacts_in(&self.index()?)
     }
 
     pub(crate) fn artifacts_in(
         &self,
-        index: &Index,
-    ) -> Result<Vec<(Descriptor, Manifest)>, ArtifactError> {
+        index: &OciIndex,
+    ) -> Result<Vec<(Descriptor, OciManifest)>, ArtifactError> {
         let mut found = Vec::new();
         for descriptor in &index.manifests {
             let manifest = self.read_manifest(descriptor)?;
@@ -152,10 +155,10 @@ impl Layout {
             .collect())
     }
 
-    /// Changes the index. Several processes may do this at the same time.
+    /// Updates the index under a file lock.
     pub(crate) fn update_index<T>(
         &self,
-        change: impl FnOnce(&mut Index) -> Result<T, ArtifactError>,
+        change: impl FnOnce(&mut OciIndex) -> Result<T, ArtifactError>,
     ) -> Result<T, ArtifactError> {
         let path = self.root.join(MARKER);
         let marker = File::open(&path).map_err(ArtifactError::io("open", &path))?;
@@ -203,7 +206,8 @@ impl Layout {
         compare(blob, size, hasher)
     }
 
-    /// As [`Self::check`], while `read` gets the same bytes. Another thread computes the digest, so this takes only as long as the slower one.
+    /// As [`Self::check`], while `read` gets the same bytes. Another thread computes the digest, so
+    /// this takes only as long as the slower one.
     pub(crate) fn check_while<T>(
         &self,
         blob: &Descriptor,
@@ -229,7 +233,8 @@ impl Layout {
         })
     }
 
-    /// Reads a blob once, and returns its size. `see` gets all bytes, also those that `read` does not want.
+    /// Reads a blob once, and returns its size. `see` gets all bytes, also those that `read` does
+    /// not want.
     fn pass<T>(
         &self,
         blob: &Descriptor,
@@ -244,7 +249,7 @@ impl Layout {
         // One more byte shows that the file is too long.
         let mut reader = io::BufReader::with_capacity(
             PART,
-            Tee(
+            TeeReader(
                 self.open_blob(blob)?.take(blob.size.saturating_add(1)),
                 count,
             ),
@@ -258,14 +263,17 @@ impl Layout {
     fn open_blob(&self, blob: &Descriptor) -> Result<File, ArtifactError> {
         let open = || {
             let path = runi_state::path_without_links(&self.root, &blob_path(&blob.digest))?;
-            // Opening a pipe would wait for ever.
+            // Opening a named pipe would block forever.
             runi_state::check_file(&path).map_err(|error| error.source)?;
             File::open(path)
         };
         open().map_err(|error| unreadable(blob, &error))
     }
 
-    pub(crate) fn read_manifest(&self, manifest: &Descriptor) -> Result<Manifest, ArtifactError> {
+    pub(crate) fn read_manifest(
+        &self,
+        manifest: &Descriptor,
+    ) -> Result<OciManifest, ArtifactError> {
         serde_json::from_slice(&self.read(manifest)?)
             .map_err(|error| ArtifactError::damaged(&manifest.digest, error))
     }
@@ -293,7 +301,10 @@ impl Layout {
         Ok(())
     }
 
-    pub(crate) fn write_manifest(&self, manifest: &Manifest) -> Result<Descriptor, ArtifactError> {
+    pub(crate) fn write_manifest(
+        &self,
+        manifest: &OciManifest,
+    ) -> Result<Descriptor, ArtifactError> {
         self.write(&manifest.config.media_type, EMPTY_CONFIG)?;
         let mut written = self.write(MANIFEST, &json(manifest)?)?;
         written.artifact_type.clone_from(&manifest.artifact_type);
@@ -329,7 +340,8 @@ impl Layout {
         Ok(files)
     }
 
-    /// Writes files that [`Self::files`] has returned. What they contain is verified when it is read.
+    /// Writes files that [`Self::files`] has returned. What they contain is verified when it is
+    /// read.
     pub(crate) fn with_files(
         root: &Path,
         files: &BTreeMap<String, Vec<u8>>,
@@ -362,7 +374,7 @@ impl Layout {
             .flatten()
         {
             if !used.iter().any(|name| entry.file_name() == name.as_str()) {
-                // An unused file takes space, and does no harm.
+                // Best effort: an unused blob only wastes space.
                 let _ = std::fs::remove_file(entry.path());
             }
         }
@@ -370,10 +382,10 @@ impl Layout {
     }
 }
 
-/// Shows everything that is read to somebody else.
-struct Tee<R, F>(R, F);
+/// A reader that also passes all bytes to a callback.
+struct TeeReader<R, F>(R, F);
 
-impl<R: Read, F: FnMut(&[u8])> Read for Tee<R, F> {
+impl<R: Read, F: FnMut(&[u8])> Read for TeeReader<R, F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.0.read(buffer)?;
         (self.1)(buffer.get(..length).unwrap_or_default());

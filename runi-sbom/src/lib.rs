@@ -1,32 +1,32 @@
-//! Artifacts: what `runi build` makes of a workspace, and what runs in production.
+//! Builds, signs, publishes and verifies artifacts: the immutable form in which a workspace runs
+//! in production.
 //!
-//! ```text
-//! oci          the JSON documents of an OCI image
-//! layout       an OCI image layout: blobs and an index in a directory
-//! reference    how people name an artifact
-//! contents     a checked workspace → the layers of an artifact
-//! fresh        whether an artifact is still current
-//! archive      the files of a workspace as one layer
-//! bom          what an artifact consists of, as CycloneDX and SPDX
-//! artifact     reads an artifact, and verifies its digests
-//! connection   requests to a registry: the login, repetitions and limits
-//! remote       a repository of an OCI registry
-//! documents    lists and manifests of a registry
-//! transfer     copies artifacts between places
-//! catalog      what a registry contains
-//! plans        whether the plans of an artifact are what its workspace says
-//! tree         runs an artifact on the data of a directory
-//! statement    what is claimed about an artifact: provenance and test results
-//! bundle       signed statements, in the format of Sigstore
-//! keys         private and public keys
-//! identity     signatures without a key, certified by Sigstore
-//! audit        vulnerabilities, secrets and licences
-//! outputs      signatures of the files that a run has written
-//! verify       compares an artifact and its signatures with a policy
+//! An artifact is an [OCI image] with layers for contracts, compiled plans, workspace files and
+//! SBOMs. The digest of its manifest identifies it. Signed [in-toto] attestations refer to that
+//! digest, so they can be attached later.
+//!
+//! | Step | Start at |
+//! |---|---|
+//! | Build | [`ArtifactContents::of`], with [`BuildInputs`] as the build cache |
+//! | Sign | [`Artifact::attach`], with a key or a keyless [`ArtifactSigner`] |
+//! | Publish and pull | [`ArtifactLocation::publish`], [`ArtifactReference::pull`] |
+//! | Verify | [`verify`], against the caller's [`TrustPolicy`] |
+//! | Audit | [`SecurityAudit::run`], for vulnerabilities, secrets and licenses |
+//!
+//! Registries and artifacts are untrusted: sizes are limited, and every byte is checked against its
+//! digest before use.
+//!
+//! ```
+//! use runi_sbom::{ArtifactReference, VersionSelector};
+//!
+//! let reference: ArtifactReference = "oci://registry.example/acme/orders:1.2.0".parse()?;
+//! assert_eq!(reference.location.to_string(), "oci://registry.example/acme/orders");
+//! assert_eq!(reference.selector, VersionSelector::Version("1.2.0".to_owned()));
+//! # Ok::<(), &str>(())
 //! ```
 //!
-//! An artifact consists of a manifest and its layers. The digest of the manifest identifies it. Signed statements refer to this digest, so they
-//! can be added later.
+//! [OCI image]: https://github.com/opencontainers/image-spec
+//! [in-toto]: https://github.com/in-toto/attestation
 
 mod archive;
 mod artifact;
@@ -56,20 +56,20 @@ mod tree;
 mod verify;
 
 pub use artifact::Artifact;
-pub use audit::{Advisories, Audit, Exceptions, Findings};
-pub use bundle::{Bundle, Signer};
-pub use catalog::Listed;
-pub use contents::{Commit, Contents, ContentsError, Origin};
-pub use error::ArtifactError;
-pub use fresh::{FileHashes, Inputs};
+pub use audit::{AdvisoryDatabase, AuditFindings, SecurityAudit, VexExceptions};
+pub use bundle::{ArtifactSigner, SignatureBundle};
+pub use catalog::PublishedWorkspace;
+pub use contents::{ArtifactContents, BuildOrigin, ContentsError, SourceCommit};
+pub use error::{ArtifactError, VerifyError};
+pub use fresh::{BuildInputs, FileHashes};
 pub use identity::IdentitySigner;
 pub use keys::{PublicKey, SigningKey};
-pub use layout::Layout;
+pub use layout::OciLayout;
 pub use oci::{Descriptor, Digest};
 pub use outputs::{SignedOutput, sign_outputs, verify_output};
-pub use plans::{Compiled, check_plans};
-pub use reference::{Place, Reference, Which};
-pub use statement::{Changes, Provenance, Statement, TestResults};
-pub use transfer::Part;
+pub use plans::{CompiledArtifact, check_plans};
+pub use reference::{ArtifactLocation, ArtifactReference, VersionSelector};
+pub use statement::{Attestation, AttestedChanges, Provenance, TestResults};
+pub use transfer::PendingUpload;
 pub use tree::ArtifactTree;
-pub use verify::{Check, Trust, Verification, verify};
+pub use verify::{TrustPolicy, Verification, VerificationCheck, verify};

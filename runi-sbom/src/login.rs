@@ -1,4 +1,4 @@
-//! The user's login at a registry, and the service that exchanges it for a token.
+//! Registry credentials, and the service that exchanges them for a bearer token.
 //!
 //! The protocol is in <https://distribution.github.io/distribution/spec/auth/token/>.
 
@@ -7,14 +7,14 @@ use docker_credential::DockerCredential;
 use reqwest::{RequestBuilder, Url};
 use runi_http::is_loopback;
 
-pub(crate) enum Login {
+pub(crate) enum RegistryCredentials {
     Anonymous,
     Password { user: String, password: String },
     Token(String),
 }
 
-impl Login {
-    /// That of the variables, or else that of `docker login`.
+impl RegistryCredentials {
+    /// The credentials from the environment, or else from `docker login`.
     pub(crate) fn at(host: &str) -> Self {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         // A workspace can name any registry, and only this one may get the password.
@@ -26,7 +26,8 @@ impl Login {
         {
             return Self::Password { user, password };
         }
-        // Docker Hub has an entry of another name.
+
+        // Docker stores the credentials for Docker Hub under a legacy URL.
         let names = if host == "docker.io" {
             vec!["https://index.docker.io/v1/", host]
         } else {
@@ -59,7 +60,7 @@ pub(crate) struct TokenService {
 }
 
 impl TokenService {
-    /// Reads the header `WWW-Authenticate`. `None` if it does not ask for a token.
+    /// Parses a `WWW-Authenticate` header. `None` if it has no bearer challenge.
     pub(crate) fn parse(header: &str) -> Option<Self> {
         let challenges = http_auth::parse_challenges(header).ok()?;
         let challenge = challenges
@@ -78,7 +79,7 @@ impl TokenService {
         })
     }
 
-    /// Where to ask for a token.
+    /// The URL that issues a token for `repository`.
     pub(crate) fn url(
         &self,
         registry: &Url,
@@ -101,11 +102,11 @@ impl TokenService {
         Ok(url)
     }
 
-    /// The token in an answer of the service.
-    pub(crate) fn token(answer: &[u8]) -> Option<String> {
-        let answer: serde_json::Value = serde_json::from_slice(answer).ok()?;
+    /// Extracts the token from the service's response.
+    pub(crate) fn token(response: &[u8]) -> Option<String> {
+        let response: serde_json::Value = serde_json::from_slice(response).ok()?;
         ["token", "access_token"]
             .into_iter()
-            .find_map(|name| Some(answer.get(name)?.as_str()?.to_owned()))
+            .find_map(|name| Some(response.get(name)?.as_str()?.to_owned()))
     }
 }

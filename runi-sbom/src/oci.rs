@@ -1,4 +1,5 @@
-//! The JSON documents of an OCI image, as in version 1.1 of the image specification.
+//! The JSON documents of the
+//! [OCI image specification](https://github.com/opencontainers/image-spec), version 1.1.
 
 use runi_model::scalar::Version;
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,7 @@ use std::str::FromStr;
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(crate) const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(crate) const EMPTY: &str = "application/vnd.oci.empty.v1+json";
-/// The type of an artifact of Runi.
+/// The `artifactType` of Runi artifacts.
 pub(crate) const PIPELINE: &str = "application/vnd.runi.pipeline.v1";
 
 /// The tag of a manifest in an index.
@@ -37,7 +38,7 @@ impl Digest {
         &self.0
     }
 
-    /// Enough digits to recognize it.
+    /// The first 12 hex digits, for display.
     #[must_use]
     pub fn short(&self) -> String {
         self.0.chars().take(12).collect()
@@ -75,7 +76,7 @@ impl From<Digest> for String {
     }
 }
 
-/// Refers to a blob.
+/// An OCI content descriptor: the media type, digest and size of a blob.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Descriptor {
@@ -111,7 +112,7 @@ impl Descriptor {
         self.annotations.get(TITLE).map_or("", String::as_str)
     }
 
-    /// For messages.
+    /// The title, or else the digest.
     pub(crate) fn name(&self) -> String {
         if self.title().is_empty() {
             self.digest.to_string()
@@ -123,7 +124,7 @@ impl Descriptor {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Manifest {
+pub(crate) struct OciManifest {
     pub schema_version: u32,
     pub media_type: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -140,7 +141,7 @@ pub(crate) struct Manifest {
 /// The configuration of manifests that need none.
 pub(crate) const EMPTY_CONFIG: &[u8] = b"{}";
 
-impl Manifest {
+impl OciManifest {
     pub(crate) fn new(artifact_type: &str, layers: Vec<Descriptor>) -> Self {
         Self {
             schema_version: 2,
@@ -166,14 +167,14 @@ impl Manifest {
 /// The manifests of a layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Index {
+pub(crate) struct OciIndex {
     pub schema_version: u32,
     #[serde(default)]
     pub media_type: String,
     pub manifests: Vec<Descriptor>,
 }
 
-impl Default for Index {
+impl Default for OciIndex {
     fn default() -> Self {
         Self {
             schema_version: 2,
@@ -183,7 +184,7 @@ impl Default for Index {
     }
 }
 
-impl Index {
+impl OciIndex {
     /// Adds a manifest, unless it is there. The order in which manifests are added does not matter.
     pub(crate) fn add(&mut self, manifest: Descriptor) {
         if !self

@@ -1,9 +1,9 @@
-//! Signed outputs: a statement about the files that a run has written, from what and with which program.
+//! Signed outputs: an attestation of the files that a run wrote, its inputs and its engine version.
 
-use crate::bundle::{Bundle, Signer};
-use crate::error::ArtifactError;
-use crate::statement::{Statement, Subject};
-use crate::verify::{Trust, trusted};
+use crate::bundle::{ArtifactSigner, SignatureBundle};
+use crate::error::{ArtifactError, VerifyError};
+use crate::statement::{Attestation, AttestationSubject};
+use crate::verify::{TrustPolicy, trusted};
 use runi_model::record::{FileRecord, RunRecord};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -37,14 +37,16 @@ fn digests(path: &Path) -> Result<BTreeMap<String, String>, ArtifactError> {
     ]))
 }
 
-/// Signs which files a run has written, and stores the signature below `.runi`. Returns its path. `None` if no output is a file on this machine.
+/// Signs a run's output files, stores the bundle in `.runi`, and returns its path. `None` if no
+/// output is a local file.
 ///
 /// # Errors
-/// When an output or the signature cannot be read or written, or when an output was changed since the run.
+/// When an output or the signature cannot be read or written, or when an output was changed since
+/// the run.
 pub fn sign_outputs(
     root: &Path,
     record: &RunRecord,
-    signer: &Signer,
+    signer: &ArtifactSigner,
 ) -> Result<Option<PathBuf>, ArtifactError> {
     let mut subject = Vec::new();
     for output in &record.outputs {
@@ -52,6 +54,7 @@ pub fn sign_outputs(
         if !path.is_file() {
             continue;
         }
+
         let digest = digests(&path)?;
         if digest.get("blake3").map(String::as_str)
             != Some(output.digest.trim_start_matches("blake3:"))
@@ -61,7 +64,7 @@ pub fn sign_outputs(
                 "it was changed after the run",
             ));
         }
-        subject.push(Subject {
+        subject.push(AttestationSubject {
             name: output.path.clone(),
             digest,
         });
@@ -69,6 +72,7 @@ pub fn sign_outputs(
     if subject.is_empty() {
         return Ok(None);
     }
+
     let inputs = |input: &FileRecord| json!({ "name": input.path, "digest": { "blake3": input.digest.trim_start_matches("blake3:") } });
     let predicate = json!({
         "run": record.run_id,
@@ -81,7 +85,8 @@ pub fn sign_outputs(
         "contracts": record.contracts,
         "inputs": record.inputs.iter().map(inputs).collect::<Vec<_>>(),
     });
-    let bundle = Bundle::sign(&Statement::new(subject, PREDICATE, predicate), signer)?;
+
+    let bundle = SignatureBundle::sign(&Attestation::new(subject, PREDICATE, predicate), signer)?;
     let path = runi_state::writable_path(root, &format!("runs/{}.sigstore.json", record.run_id));
     let path = path.map_err(|error| ArtifactError::Io {
         action: "write",
@@ -92,16 +97,17 @@ pub fn sign_outputs(
     Ok(Some(path))
 }
 
-/// Who has signed a file, and what the signature says about the run.
+/// A verified output: the name of the trusted key, and the attested details of the run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedOutput {
     pub key: String,
-    /// The path to which the run has written it.
+    /// The path that the run wrote.
     pub name: String,
     pub predicate: Value,
 }
 
-/// Finds a signature of a file in `bundle`, or else among those of the runs in `root`.
+/// Looks for a trusted signature of `file` in `bundle`, or else among the runs in `root`. The inner
+/// result is the verdict.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -109,8 +115,8 @@ pub fn verify_output(
     file: &Path,
     bundle: Option<&Path>,
     root: &Path,
-    trust: &Trust,
-) -> Result<Result<SignedOutput, String>, ArtifactError> {
+    trust: &TrustPolicy,
+) -> Result<Result<SignedOutput, VerifyError>, ArtifactError> {
     let digest = digests(file)?;
     let bundles: Vec<PathBuf> = match bundle {
         Some(path) => vec![path.to_owned()],
@@ -127,8 +133,9 @@ pub fn verify_output(
                 .collect()
         }
     };
+
     let bundle_is_given = bundle.is_some();
-    let mut reason = "no signature here is about this file".to_owned();
+    let mut reason = VerifyError::UnsignedOutput;
     for path in bundles {
         let (Some(directory), Some(name)) = (
             path.parent(),
@@ -143,12 +150,14 @@ pub fn verify_output(
         };
         let bytes = runi_state::read_file(directory, name, MAX_BYTES)
             .map_err(ArtifactError::io("read", &path))?;
-        let bundle = Bundle::from_json(bytes)?;
+        let bundle = SignatureBundle::from_json(bytes)?;
+
         match trusted(&bundle, trust) {
             Ok((key, statement)) if statement.predicate_type == PREDICATE => match statement
                 .subject(&digest)
             {
-                // In the directory of the run, each output has its place. Elsewhere, people choose the name.
+                // Inside the workspace, the path must match too. A copy with its own bundle may
+                // have any name.
                 Some(name)
                     if bundle_is_given
                         || root.join(name).canonicalize().ok() == file.canonicalize().ok() =>
@@ -161,12 +170,13 @@ pub fn verify_output(
                         predicate: statement.predicate.clone(),
                     }));
                 }
-                Some(name) => reason = format!("this is the signed content of `{name}`"),
+                Some(name) => reason = VerifyError::MovedOutput(name.to_owned()),
                 None => {}
             },
             Ok(_) => {}
             Err(found) => reason = found,
         }
     }
+
     Ok(Err(reason))
 }

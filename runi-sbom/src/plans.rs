@@ -1,4 +1,5 @@
-//! The compiled scenarios of an environment, as one layer. They are compressed, because they repeat schemas and contracts.
+//! The compiled scenarios of an environment, as one layer. They are compressed, because they repeat
+//! schemas and contracts.
 
 use crate::{Artifact, ArtifactError, ArtifactTree, ContentsError};
 use runi_lang::workspace::{FileTree, Report, Workspace};
@@ -12,8 +13,21 @@ use std::sync::Arc;
 pub(crate) const DIRECTORY: &str = "plans/";
 /// The fastest level. A higher one takes longer than it saves.
 const LEVEL: i32 = 1;
-/// The maximum size of the JSON document in bytes. A few compressed bytes could otherwise fill the memory.
+/// The maximum decompressed size in bytes, as a guard against decompression bombs.
 const MAX_SIZE: u64 = 2 << 30;
+
+/// Why a plan layer cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PlanLayerError {
+    #[error(transparent)]
+    Decompress(#[from] io::Error),
+    #[error(transparent)]
+    Parse(#[from] serde_json::Error),
+    #[error("it has more than {} GiB", MAX_SIZE >> 30)]
+    TooLarge,
+    #[error("two scenarios have the name `{0}`")]
+    DuplicateScenario(String),
+}
 
 /// The name of the layer.
 pub(crate) fn title(environment: &str) -> String {
@@ -30,29 +44,26 @@ pub(crate) fn write(pipelines: &[Pipeline]) -> io::Result<Vec<u8>> {
         .finish()
 }
 
-pub(crate) fn read(layer: &[u8]) -> Result<Vec<Pipeline>, String> {
+pub(crate) fn read(layer: &[u8]) -> Result<Vec<Pipeline>, PlanLayerError> {
     let mut text = Vec::new();
-    let decoder = zstd::Decoder::with_buffer(layer).map_err(|error| error.to_string())?;
-    decoder
-        .take(MAX_SIZE + 1)
-        .read_to_end(&mut text)
-        .map_err(|error| error.to_string())?;
+    let decoder = zstd::Decoder::with_buffer(layer)?;
+    decoder.take(MAX_SIZE + 1).read_to_end(&mut text)?;
     if text.len() as u64 > MAX_SIZE {
-        return Err(format!("it has more than {} GiB", MAX_SIZE >> 30));
+        return Err(PlanLayerError::TooLarge);
     }
-    let plan: Vec<Pipeline> = serde_json::from_slice(&text).map_err(|error| error.to_string())?;
+    let plan: Vec<Pipeline> = serde_json::from_slice(&text)?;
     let mut names = BTreeSet::new();
-    // Whoever approves one of two scenarios with the same name could run the other.
+    // With duplicate names, approving one scenario could run the other.
     match plan.iter().find(|pipeline| !names.insert(&pipeline.slug)) {
-        Some(pipeline) => Err(format!("two scenarios have the name `{}`", pipeline.slug)),
+        Some(pipeline) => Err(PlanLayerError::DuplicateScenario(pipeline.slug.clone())),
         None => Ok(plan),
     }
 }
 
-/// Writes to nowhere, and fails at the first byte that differs from a text.
-struct Same<R>(R);
+/// A writer that fails at the first byte that differs from a reader.
+struct ComparingWriter<R>(R);
 
-impl<R: Read> Write for Same<R> {
+impl<R: Read> Write for ComparingWriter<R> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut expected = vec![0; bytes.len()];
         self.0.read_exact(&mut expected)?;
@@ -68,11 +79,12 @@ impl<R: Read> Write for Same<R> {
     }
 }
 
-/// Whether a layer has exactly these scenarios. It is not read as a whole, because its author may not be trusted.
+/// Checks that a layer holds exactly these scenarios. The layer is untrusted, so it is streamed.
 fn has(layer: &[u8], pipelines: &[Pipeline]) -> io::Result<()> {
-    let mut same = BufWriter::with_capacity(1 << 17, Same(zstd::Decoder::with_buffer(layer)?));
+    let mut same =
+        BufWriter::with_capacity(1 << 17, ComparingWriter(zstd::Decoder::with_buffer(layer)?));
     serde_json::to_writer(&mut same, pipelines)?;
-    let Same(mut rest) = same.into_inner().map_err(io::IntoInnerError::into_error)?;
+    let ComparingWriter(mut rest) = same.into_inner().map_err(io::IntoInnerError::into_error)?;
     if rest.read(&mut [0])? == 0 {
         Ok(())
     } else {
@@ -80,11 +92,12 @@ fn has(layer: &[u8], pipelines: &[Pipeline]) -> io::Result<()> {
     }
 }
 
-/// Compiles the workspace of an artifact again in each of its environments. A builder that was changed could otherwise run what no compiler
-/// accepts.
+/// Recompiles an artifact's workspace in each environment, and compares the plans. Otherwise a
+/// modified builder could ship plans that the compiler would reject.
 ///
 /// # Errors
-/// When a plan is another one, such as after a build by another version of Runi, or when the artifact cannot be read.
+/// When a plan differs, for example because another Runi version built it, or when the artifact
+/// cannot be read.
 pub fn check_plans(
     artifact: &Artifact,
     make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
@@ -112,17 +125,18 @@ pub fn check_plans(
 
 /// The workspace of an artifact in one environment, compiled without its data.
 #[derive(Debug)]
-pub struct Compiled {
+pub struct CompiledArtifact {
     pub workspace: Workspace,
     pub report: Report,
     pub pipelines: Vec<Pipeline>,
 }
 
-impl Compiled {
+impl CompiledArtifact {
     /// `variables` replace values of the environment, as `--var` does.
     ///
     /// # Errors
-    /// When the workspace has no such variable, when it has errors with these values, or when the artifact cannot be read.
+    /// When the workspace has no such variable, when it has errors with these values, or when the
+    /// artifact cannot be read.
     pub fn of(
         artifact: &Artifact,
         environment: &str,
@@ -162,7 +176,9 @@ mod tests {
         };
         let read = |scenarios: &[&str]| {
             let plan: Vec<_> = scenarios.iter().map(|slug| scenario(slug)).collect();
-            read(&write(&plan).unwrap()).map(|plan| plan.len())
+            read(&write(&plan).unwrap())
+                .map(|plan| plan.len())
+                .map_err(|error| error.to_string())
         };
         assert_eq!(read(&["a", "b"]), Ok(2));
         assert_eq!(

@@ -1,4 +1,5 @@
-//! How people name an artifact: `DIR`, `DIR:VERSION`, `DIR@sha256:…`, or the same with `oci://HOST/REPOSITORY` instead of `DIR`.
+//! Artifact references: `DIR`, `DIR:VERSION` or `DIR@sha256:…`, where `DIR` can also be
+//! `oci://HOST/REPOSITORY`.
 
 use crate::oci::Digest;
 use runi_model::scalar::Version;
@@ -6,10 +7,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// Where artifacts of one workspace are.
+/// Where the artifacts of one workspace are stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
-    /// The directory of an OCI image layout, or a file of `runi artifact pack`.
+pub enum ArtifactLocation {
+    /// An OCI image layout directory, or a tar archive of one.
     Directory(PathBuf),
     /// A repository of an OCI registry.
     Registry {
@@ -22,8 +23,8 @@ pub enum Place {
 
 const SCHEME: &str = "oci://";
 
-impl Place {
-    /// A relative path starts at `base`.
+impl ArtifactLocation {
+    /// Resolves a relative path against `base`.
     #[must_use]
     pub fn relative_to(self, base: &Path) -> Self {
         match self {
@@ -32,7 +33,8 @@ impl Place {
         }
     }
 
-    /// The place `name` in this registry, which is a directory, or `oci://HOST/NAMESPACE`. `name` must be a slug.
+    /// The repository `name` in this registry, which is a directory or `oci://HOST/NAMESPACE`.
+    /// `name` must be a slug.
     #[must_use]
     pub fn join(&self, name: &str) -> Self {
         match self {
@@ -48,7 +50,7 @@ impl Place {
     }
 }
 
-impl FromStr for Place {
+impl FromStr for ArtifactLocation {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let Some(address) = text.strip_prefix(SCHEME) else {
@@ -64,6 +66,7 @@ impl FromStr for Place {
                 Ok(Self::Directory(text.into()))
             };
         };
+
         let (host, repository) = address
             .trim_end_matches('/')
             .split_once('/')
@@ -77,6 +80,7 @@ impl FromStr for Place {
         {
             return Err("a version has three numbers, such as `:1.0.0`");
         }
+
         let is_host =
             |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | ':' | '[' | ']');
         if host.is_empty()
@@ -88,6 +92,7 @@ impl FromStr for Place {
                 "an address has a host and a repository in lower case, such as `oci://ghcr.io/acme`",
             );
         }
+
         Ok(Self::Registry {
             host: host.to_owned(),
             repository: repository.to_owned(),
@@ -95,7 +100,7 @@ impl FromStr for Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ArtifactLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(path) => write!(f, "{}", path.display()),
@@ -104,48 +109,49 @@ impl fmt::Display for Place {
     }
 }
 
-/// An artifact in a place.
+/// Identifies an artifact by its location and its version or digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reference {
-    pub place: Place,
-    pub which: Which,
+pub struct ArtifactReference {
+    pub location: ArtifactLocation,
+    pub selector: VersionSelector,
 }
 
+/// Selects one of the artifacts in a location.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Which {
-    /// The one with the greatest version.
+pub enum VersionSelector {
+    /// The highest version.
     Newest,
     Version(String),
     Digest(Digest),
 }
 
-impl Reference {
+impl ArtifactReference {
     /// The newest artifact of a layout.
     #[must_use]
     pub fn newest(layout: impl Into<PathBuf>) -> Self {
         Self {
-            place: Place::Directory(layout.into()),
-            which: Which::Newest,
+            location: ArtifactLocation::Directory(layout.into()),
+            selector: VersionSelector::Newest,
         }
     }
 
-    /// A relative path starts at `base`.
+    /// Resolves a relative path against `base`.
     #[must_use]
     pub fn relative_to(self, base: &Path) -> Self {
         Self {
-            place: self.place.relative_to(base),
+            location: self.location.relative_to(base),
             ..self
         }
     }
 }
 
-impl FromStr for Reference {
+impl FromStr for ArtifactReference {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if let Some((place, digest)) = text.rsplit_once('@') {
+        if let Some((location, digest)) = text.rsplit_once('@') {
             return Ok(Self {
-                place: place.parse()?,
-                which: Which::Digest(digest.parse()?),
+                location: location.parse()?,
+                selector: VersionSelector::Digest(digest.parse()?),
             });
         }
         // A path or a host may contain colons, too.
@@ -153,25 +159,25 @@ impl FromStr for Reference {
             .rsplit_once(':')
             .filter(|(_, tag)| tag.parse::<Version>().is_ok())
         {
-            Some((place, tag)) => Ok(Self {
-                place: place.parse()?,
-                which: Which::Version(tag.to_owned()),
+            Some((location, tag)) => Ok(Self {
+                location: location.parse()?,
+                selector: VersionSelector::Version(tag.to_owned()),
             }),
             None => Ok(Self {
-                place: text.parse()?,
-                which: Which::Newest,
+                location: text.parse()?,
+                selector: VersionSelector::Newest,
             }),
         }
     }
 }
 
-impl fmt::Display for Reference {
+impl fmt::Display for ArtifactReference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.place.fmt(f)?;
-        match &self.which {
-            Which::Newest => Ok(()),
-            Which::Version(version) => write!(f, ":{version}"),
-            Which::Digest(digest) => write!(f, "@{digest}"),
+        self.location.fmt(f)?;
+        match &self.selector {
+            VersionSelector::Newest => Ok(()),
+            VersionSelector::Version(version) => write!(f, ":{version}"),
+            VersionSelector::Digest(digest) => write!(f, "@{digest}"),
         }
     }
 }
@@ -192,19 +198,20 @@ mod tests {
             &format!("oci://ghcr.io/acme/orders@{digest}"),
             &format!("registry/orders@{digest}"),
         ] {
-            let reference: Reference = text.parse().unwrap();
+            let reference: ArtifactReference = text.parse().unwrap();
             assert_eq!(reference.to_string(), text);
             assert_eq!(
-                matches!(reference.place, Place::Registry { .. }),
+                matches!(reference.location, ArtifactLocation::Registry { .. }),
                 text.starts_with("oci:"),
                 "{text}"
             );
             assert_eq!(
-                matches!(reference.which, Which::Newest),
+                matches!(reference.selector, VersionSelector::Newest),
                 !text.contains(":1.") && !text.contains('@'),
                 "{text}"
             );
         }
+
         for text in [
             "https://ghcr.io/acme",
             "localhost:5000/orders",
@@ -215,7 +222,7 @@ mod tests {
             "oci://ghcr.io/../x",
             "a@sha256:1",
         ] {
-            assert!(text.parse::<Reference>().is_err(), "{text}");
+            assert!(text.parse::<ArtifactReference>().is_err(), "{text}");
         }
     }
 }

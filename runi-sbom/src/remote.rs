@@ -1,25 +1,27 @@
-//! A repository of an OCI registry on the network.
+//! Pushes to and pulls from a remote OCI repository.
 //!
-//! What exists is not sent again, so an interrupted push continues. The artifact gets its tag last: before that, nobody sees anything of it.
+//! Existing blobs are skipped, so an interrupted push resumes. The tag is written last, which makes
+//! the artifact visible atomically.
 
 use crate::artifact::Artifact;
 use crate::bundle;
-use crate::connection::{Remote, Request};
+use crate::connection::{RegistryClient, RegistryRequest};
 use crate::error::ArtifactError;
-use crate::layout::{Layout, MAX_BLOB, json};
-use crate::oci::{Descriptor, Digest, INDEX, Index, MANIFEST, Manifest, PIPELINE, TAG};
-use crate::reference::Which;
+use crate::layout::{MAX_BLOB, OciLayout, json};
+use crate::oci::{Descriptor, Digest, INDEX, MANIFEST, OciIndex, OciManifest, PIPELINE, TAG};
+use crate::reference::VersionSelector;
 use reqwest::Method;
 use std::collections::BTreeMap;
 
 const ANY: &str = "*/*";
 
-impl Remote {
-    /// Copies an artifact and its signatures to a layout, without its index. Returns the manifests for the index, the artifact first.
+impl RegistryClient {
+    /// Copies an artifact and its signatures to a layout, without its index. Returns the manifests
+    /// for the index, the artifact first.
     pub(crate) fn pull(
         &self,
-        which: &Which,
-        layout: &Layout,
+        selector: &VersionSelector,
+        layout: &OciLayout,
     ) -> Result<Vec<Descriptor>, ArtifactError> {
         let Self {
             host, repository, ..
@@ -27,21 +29,22 @@ impl Remote {
         let not_found = |what: &str| {
             ArtifactError::NotFound(format!("`oci://{host}/{repository}` has no artifact{what}"))
         };
-        let reference = match which {
-            Which::Newest => self
+        let reference = match selector {
+            VersionSelector::Newest => self
                 .versions()?
                 .into_iter()
                 .max()
                 .ok_or_else(|| not_found(""))?
                 .to_string(),
-            Which::Version(version) => version.clone(),
-            Which::Digest(digest) => digest.to_string(),
+            VersionSelector::Version(version) => version.clone(),
+            VersionSelector::Digest(digest) => digest.to_string(),
         };
+
         let bytes = self
             .manifest(&reference)?
             .ok_or_else(|| not_found(&format!(" `{reference}`")))?;
         let found = self.copy(&bytes, PIPELINE, layout)?;
-        if let Which::Digest(digest) = which
+        if let VersionSelector::Digest(digest) = selector
             && found.digest != *digest
         {
             return Err(ArtifactError::damaged(
@@ -49,15 +52,18 @@ impl Remote {
                 "the registry has sent something else",
             ));
         }
+
         let manifest = layout.read_manifest(&found)?;
         // A tag is not signed, but the version in the manifest is.
-        if !matches!(which, Which::Digest(_)) && manifest.version() != Some(&reference) {
+        if !matches!(selector, VersionSelector::Digest(_)) && manifest.version() != Some(&reference)
+        {
             let version = manifest.version().unwrap_or("no version");
             return Err(ArtifactError::damaged(
                 reference,
                 format!("the artifact with this tag has {version}"),
             ));
         }
+
         let subject = found.digest.clone();
         let mut manifests = vec![found.annotated(TAG, manifest.version().unwrap_or_default())];
         for digest in self.referrers(&subject)? {
@@ -74,7 +80,7 @@ impl Remote {
         &self,
         tag: &str,
         artifact_type: &str,
-        layout: &Layout,
+        layout: &OciLayout,
     ) -> Result<Option<Descriptor>, ArtifactError> {
         self.manifest(tag)?
             .map(|bytes| self.copy(&bytes, artifact_type, layout))
@@ -86,9 +92,9 @@ impl Remote {
         &self,
         bytes: &[u8],
         artifact_type: &str,
-        layout: &Layout,
+        layout: &OciLayout,
     ) -> Result<Descriptor, ArtifactError> {
-        let manifest: Manifest = serde_json::from_slice(bytes)
+        let manifest: OciManifest = serde_json::from_slice(bytes)
             .map_err(|error| ArtifactError::damaged("a manifest of the registry", error))?;
         if manifest.artifact_type.as_deref() != Some(artifact_type) {
             return Err(ArtifactError::damaged(
@@ -96,6 +102,7 @@ impl Remote {
                 "it has another type",
             ));
         }
+
         for blob in manifest.layers.iter().chain([&manifest.config]) {
             if layout.check(blob).is_err() {
                 let content = self.blob(blob)?;
@@ -108,6 +115,7 @@ impl Remote {
                 layout.write(&blob.media_type, &content)?;
             }
         }
+
         let mut written = layout.write(MANIFEST, bytes)?;
         written.artifact_type = manifest.artifact_type;
         written.annotations = if artifact_type == PIPELINE {
@@ -119,7 +127,7 @@ impl Remote {
     }
 
     fn blob(&self, blob: &Descriptor) -> Result<Vec<u8>, ArtifactError> {
-        // Nobody has verified the manifest that declares the size.
+        // The size comes from a manifest that has not been verified yet.
         let too_large = || {
             ArtifactError::damaged(
                 blob.name(),
@@ -131,18 +139,20 @@ impl Remote {
             .filter(|size| *size <= MAX_BLOB)
             .ok_or_else(too_large)?;
         let url = self.url(&format!("blobs/{}", blob.digest))?;
-        let answer = self.call(&Request {
+        let response = self.call(&RegistryRequest {
             limit,
-            ..Request::new(Method::GET, url, ANY)
+            ..RegistryRequest::new(Method::GET, url, ANY)
         })?;
-        answer
-            .map(|answer| answer.body)
+        response
+            .map(|response| response.body)
             .ok_or_else(|| ArtifactError::damaged(blob.name(), "the registry does not have it"))
     }
 
     pub(crate) fn has_blob(&self, blob: &Descriptor) -> Result<bool, ArtifactError> {
         let url = self.url(&format!("blobs/{}", blob.digest))?;
-        Ok(self.call(&Request::new(Method::HEAD, url, ANY))?.is_some())
+        Ok(self
+            .call(&RegistryRequest::new(Method::HEAD, url, ANY))?
+            .is_some())
     }
 
     /// Whether the artifact is published. It is an error if another one has its version.
@@ -173,10 +183,11 @@ impl Remote {
             .iter()
             .filter(|signature| !known.contains(&signature.digest))
             .collect();
+
         for signature in &new {
             self.send(artifact.layout(), signature, &signature.digest.to_string())?;
         }
-        // A registry without an interface for signatures finds them by the tag `sha256-…`.
+        // Registries without the referrers API find signatures through the tag `sha256-…`.
         if !new.is_empty()
             && !signatures.iter().all(|signature| {
                 self.referrers(artifact.digest())
@@ -185,10 +196,11 @@ impl Remote {
         {
             self.add_to_fallback(artifact.digest(), &signatures)?;
         }
+
         if !is_published {
             self.send_blobs(artifact.layout(), artifact.descriptor())?;
-            // Uploads take a while, and a registry keeps the last manifest with a tag. So somebody else must not have published this version in the
-            // meantime, and not in the moment after that either.
+            // The last writer of a tag wins, so check for a concurrent publish both before and
+            // after tagging.
             self.has(artifact)?;
             self.send_manifest(
                 &artifact.layout().read(artifact.descriptor())?,
@@ -199,13 +211,14 @@ impl Remote {
                 return Err(self.failed(format!("it has not kept the version {version}")));
             }
         }
+
         Ok(!is_published || !new.is_empty())
     }
 
     /// Sends a manifest and what it refers to. `reference` is its tag or its digest.
     pub(crate) fn send(
         &self,
-        layout: &Layout,
+        layout: &OciLayout,
         manifest: &Descriptor,
         reference: &str,
     ) -> Result<(), ArtifactError> {
@@ -213,7 +226,7 @@ impl Remote {
         self.send_manifest(&layout.read(manifest)?, MANIFEST, reference)
     }
 
-    fn send_blobs(&self, layout: &Layout, manifest: &Descriptor) -> Result<(), ArtifactError> {
+    fn send_blobs(&self, layout: &OciLayout, manifest: &Descriptor) -> Result<(), ArtifactError> {
         let parts = layout.read_manifest(manifest)?;
         for blob in parts.layers.iter().chain([&parts.config]) {
             if !self.has_blob(blob)? {
@@ -230,9 +243,9 @@ impl Remote {
         reference: &str,
     ) -> Result<(), ArtifactError> {
         let url = self.url(&format!("manifests/{reference}"))?;
-        self.call(&Request {
+        self.call(&RegistryRequest {
             body,
-            ..Request::new(Method::PUT, url, media_type)
+            ..RegistryRequest::new(Method::PUT, url, media_type)
         })
         .map(|_| ())
     }
@@ -245,7 +258,7 @@ impl Remote {
         let tag = format!("sha256-{}", subject.hex());
         let existing = self
             .manifest(&tag)?
-            .and_then(|bytes| serde_json::from_slice::<Index>(&bytes).ok());
+            .and_then(|bytes| serde_json::from_slice::<OciIndex>(&bytes).ok());
         let mut index = existing.unwrap_or_default();
         signatures
             .iter()

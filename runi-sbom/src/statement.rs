@@ -1,4 +1,5 @@
-//! Statements about an artifact, in the form of in-toto: what was built from what (SLSA provenance), and which tests passed.
+//! [in-toto attestations](https://github.com/in-toto/attestation) about an artifact:
+//! [SLSA provenance](https://slsa.dev/spec/v1.0/provenance), test results and changes.
 
 use crate::artifact::Artifact;
 use crate::error::ArtifactError;
@@ -14,25 +15,26 @@ pub(crate) const CHANGES: &str = "urn:runi:attestation:changes:v1";
 const ACCEPTED: &str = "urn:runi:attestation:accepted:v1";
 const BUILD_TYPE: &str = "urn:runi:build-type:workspace:v1";
 
+/// An in-toto statement: a typed predicate about subjects that are identified by digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Statement {
+pub struct Attestation {
     #[serde(rename = "_type")]
     ty: String,
-    subject: Vec<Subject>,
+    subject: Vec<AttestationSubject>,
     pub(crate) predicate_type: String,
     pub(crate) predicate: Value,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Subject {
+pub(crate) struct AttestationSubject {
     #[serde(default)]
     pub name: String,
     /// By algorithm, in hex digits.
     pub digest: BTreeMap<String, String>,
 }
 
-impl Statement {
+impl Attestation {
     fn about(artifact: &Artifact, predicate_type: &str, predicate: Value) -> Self {
         let mut digest =
             BTreeMap::from([("sha256".to_owned(), artifact.digest().hex().to_owned())]);
@@ -42,7 +44,7 @@ impl Statement {
                 .map(|root| ("blake3".to_owned(), root.to_owned())),
         );
         Self::new(
-            vec![Subject {
+            vec![AttestationSubject {
                 name: artifact.name().to_owned(),
                 digest,
             }],
@@ -51,13 +53,17 @@ impl Statement {
         )
     }
 
-    /// A cluster has accepted the artifact, which it got from somebody.
+    /// Attests that a cluster accepted the artifact from the account `from`.
     #[must_use]
     pub fn accepted(artifact: &Artifact, from: &str) -> Self {
         Self::about(artifact, ACCEPTED, json!({ "from": from }))
     }
 
-    pub(crate) fn new(subject: Vec<Subject>, predicate_type: &str, predicate: Value) -> Self {
+    pub(crate) fn new(
+        subject: Vec<AttestationSubject>,
+        predicate_type: &str,
+        predicate: Value,
+    ) -> Self {
         Self {
             ty: TYPE.to_owned(),
             subject,
@@ -89,9 +95,9 @@ impl Statement {
 /// Where an artifact comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provenance {
-    /// The address of the system that built it.
+    /// The URI of the build platform.
     pub builder: String,
-    /// The address of the repository, if the system knows it.
+    /// The source repository's URL, if known.
     pub repository: Option<String>,
 }
 
@@ -100,7 +106,7 @@ impl Provenance {
     ///
     /// # Errors
     /// When the artifact is damaged.
-    pub fn statement(&self, artifact: &Artifact) -> Result<Statement, ArtifactError> {
+    pub fn statement(&self, artifact: &Artifact) -> Result<Attestation, ArtifactError> {
         let contracts = artifact.listed_contracts()?;
         let commit = artifact.revision().map(|revision| {
             let repository = self
@@ -112,6 +118,7 @@ impl Provenance {
         let contracts = contracts
             .iter()
             .map(|contract| json!({ "name": format!("{}#{}", contract.path, contract.contract.name), "digest": { "blake3": contract.hash.trim_start_matches("blake3:") } }));
+
         let predicate = json!({
             "buildDefinition": {
                 "buildType": BUILD_TYPE,
@@ -124,7 +131,7 @@ impl Provenance {
             },
             "runDetails": { "builder": { "id": self.builder, "version": { "runi": artifact.builder().trim_start_matches("runi ") } } },
         });
-        Ok(Statement::about(artifact, PROVENANCE, predicate))
+        Ok(Attestation::about(artifact, PROVENANCE, predicate))
     }
 }
 
@@ -138,7 +145,7 @@ pub struct TestResults {
 
 impl TestResults {
     const PASSED: &str = "PASSED";
-    /// The entry for the checks of the compiler: types, contracts and privacy. They pass before any test runs.
+    /// The test name for the compiler's type, contract and privacy checks, which run first.
     pub const CHECKS: &str = "check workspace";
 
     /// The number of goldens and examples that passed.
@@ -150,7 +157,7 @@ impl TestResults {
     }
 
     #[must_use]
-    pub fn statement(&self, artifact: &Artifact) -> Statement {
+    pub fn statement(&self, artifact: &Artifact) -> Attestation {
         let result = if self.failed_tests.is_empty() {
             Self::PASSED
         } else {
@@ -166,7 +173,7 @@ impl TestResults {
             "passedTests": self.passed_tests,
             "failedTests": self.failed_tests,
         });
-        Statement::about(artifact, TEST_RESULT, predicate)
+        Attestation::about(artifact, TEST_RESULT, predicate)
     }
 
     /// The results in a statement, and whether it says that the tests passed.
@@ -178,10 +185,10 @@ impl TestResults {
     }
 }
 
-/// How an artifact differs from an earlier one, in the words of `runi diff`.
+/// How an artifact differs from an earlier one, as reported by `runi diff`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Changes {
+pub struct AttestedChanges {
     /// The version of the earlier artifact.
     pub since: String,
     /// Its digest.
@@ -194,12 +201,12 @@ pub struct Changes {
     pub changelog: String,
 }
 
-impl Changes {
+impl AttestedChanges {
     /// # Errors
     /// When it cannot be written as JSON.
-    pub fn statement(&self, artifact: &Artifact) -> Result<Statement, ArtifactError> {
+    pub fn statement(&self, artifact: &Artifact) -> Result<Attestation, ArtifactError> {
         let predicate = serde_json::to_value(self)
             .map_err(|error| ArtifactError::damaged("the changes", error))?;
-        Ok(Statement::about(artifact, CHANGES, predicate))
+        Ok(Attestation::about(artifact, CHANGES, predicate))
     }
 }

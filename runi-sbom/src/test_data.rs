@@ -1,8 +1,9 @@
-//! The data that goldens read. Without an input of its own, a golden reads the data of the source, so the artifact needs this too.
+//! The data that goldens read. Without an input of its own, a golden reads the data of the source,
+//! so the artifact needs this too.
 //!
-//! Real data must stay out of artifacts. Only data that is committed counts as made for tests.
+//! Production data must stay out of artifacts, so only committed files count as test data.
 
-use crate::contents::Commit;
+use crate::contents::SourceCommit;
 use runi_model::ir::{Pipeline, SourceNode};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -27,15 +28,15 @@ fn sources(pipeline: &Pipeline) -> impl Iterator<Item = (&String, &SourceNode)> 
 /// The paths of the committed files that the goldens of a pipeline read from its sources.
 pub(crate) fn committed<'p>(
     pipeline: &'p Pipeline,
-    commit: &'p Commit,
+    commit: &'p SourceCommit,
 ) -> impl Iterator<Item = &'p String> {
     sources(pipeline)
         .map(|(_, source)| &source.location.path)
         .filter(|path| commit.tree.stat(path).is_some_and(|stat| !stat.is_dir))
 }
 
-/// Why goldens will fail in the artifact, and what helps.
-pub(crate) fn missing(pipelines: &[Pipeline], commit: Option<&Commit>) -> BTreeSet<String> {
+/// Explains which golden tests will lack data in the artifact, and how to fix them.
+pub(crate) fn missing(pipelines: &[Pipeline], commit: Option<&SourceCommit>) -> BTreeSet<String> {
     let mut missing = BTreeSet::new();
     for pipeline in pipelines {
         for (name, SourceNode { location, .. }) in sources(pipeline) {
@@ -45,6 +46,7 @@ pub(crate) fn missing(pipelines: &[Pipeline], commit: Option<&Commit>) -> BTreeS
                 || location.format.is_database()
                 || Path::new(path).has_root()
                 || location.encryption_key().is_some();
+
             if !is_unreadable
                 && commit
                     .is_none_or(|commit| committed(pipeline, commit).all(|known| known != path))
@@ -65,5 +67,6 @@ pub(crate) fn missing(pipelines: &[Pipeline], commit: Option<&Commit>) -> BTreeS
             }
         }
     }
+
     missing
 }

@@ -1,21 +1,20 @@
-//! Copies artifacts with their signatures between places. If a copy is interrupted, its target has the artifact completely or not at all, and a
-//! repetition continues.
+//! Copies artifacts and their signatures between locations. Copies are atomic and resumable.
 
 use crate::archive;
 use crate::artifact::Artifact;
-use crate::connection::Remote;
+use crate::connection::RegistryClient;
 use crate::error::ArtifactError;
-use crate::layout::Layout;
-use crate::oci::{Descriptor, Digest, Index, PIPELINE, TAG};
-use crate::reference::{Place, Reference, Which};
+use crate::layout::OciLayout;
+use crate::oci::{Descriptor, Digest, OciIndex, PIPELINE, TAG};
+use crate::reference::{ArtifactLocation, ArtifactReference, VersionSelector};
 use crate::verify::PREDICATE_TYPE;
 use runi_model::scalar::Version;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Something that is sent to publish an artifact.
+/// A signature, blob or manifest that a publish would upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Part {
+pub struct PendingUpload {
     /// `signature`, `blob` or `manifest`.
     pub kind: &'static str,
     pub name: String,
@@ -24,15 +23,15 @@ pub struct Part {
     pub size: u64,
 }
 
-impl Place {
+impl ArtifactLocation {
     /// What [`Self::publish`] would send. Nothing is written.
     ///
     /// # Errors
-    /// As [`Self::publish`], except that nothing shows whether the place can be written.
-    pub fn missing(&self, artifact: &Artifact) -> Result<Vec<Part>, ArtifactError> {
+    /// As [`Self::publish`], except that write access is not checked.
+    pub fn missing(&self, artifact: &Artifact) -> Result<Vec<PendingUpload>, ArtifactError> {
         match self {
             Self::Directory(path) => {
-                let layout = Layout::target(path)?;
+                let layout = OciLayout::target(path)?;
                 let index = layout.index()?;
                 artifact.check_version(&layout, &index)?;
                 let known: Vec<Digest> = index
@@ -43,7 +42,7 @@ impl Place {
                 artifact.parts_except(&known, |blob| Ok(layout.check(blob).is_ok()))
             }
             Self::Registry { host, repository } => {
-                let remote = Remote::connect(host, repository)?;
+                let remote = RegistryClient::connect(host, repository)?;
                 let mut known = remote.referrers(artifact.digest())?;
                 known.extend(remote.has(artifact)?.then(|| artifact.digest().clone()));
                 artifact.parts_except(&known, |blob| remote.has_blob(blob))
@@ -54,26 +53,29 @@ impl Place {
     /// The published versions. Empty if nothing was published here yet.
     ///
     /// # Errors
-    /// When the place cannot be read.
+    /// When the location cannot be read.
     pub fn versions(&self) -> Result<Vec<Version>, ArtifactError> {
         match self {
-            Self::Directory(path) => match Layout::open(path) {
+            Self::Directory(path) => match OciLayout::open(path) {
                 Err(ArtifactError::NotFound(_)) => Ok(Vec::new()),
                 layout => layout?.versions(),
             },
-            Self::Registry { host, repository } => Remote::connect(host, repository)?.versions(),
+            Self::Registry { host, repository } => {
+                RegistryClient::connect(host, repository)?.versions()
+            }
         }
     }
 
     /// Adds an artifact and its signatures. Returns whether anything was new.
     ///
     /// # Errors
-    /// When the place has another artifact with the same version, something is damaged, or the place cannot be written.
+    /// When the location has another artifact with the same version, something is damaged, or the
+    /// location cannot be written.
     pub fn publish(&self, artifact: &Artifact) -> Result<bool, ArtifactError> {
         match self {
-            Self::Directory(path) => artifact.copy_to(&Layout::create(path)?),
+            Self::Directory(path) => artifact.copy_to(&OciLayout::create(path)?),
             Self::Registry { host, repository } => {
-                Remote::connect(host, repository)?.push(artifact)
+                RegistryClient::connect(host, repository)?.push(artifact)
             }
         }
     }
@@ -94,13 +96,15 @@ impl Place {
     }
 }
 
-impl Reference {
-    /// Makes this the only artifact of a layout, so that the layout stands for it. Returns the copy, and whether anything has changed.
+impl ArtifactReference {
+    /// Replaces the contents of `target` with this artifact. Returns the copy, and whether anything
+    /// changed.
     ///
     /// # Errors
-    /// When the artifact is missing or damaged, or the layout cannot be written. Also when the layout is a registry with several versions, or
-    /// has a newer version and the reference names none.
-    pub fn pull(&self, target: &Layout) -> Result<(Artifact, bool), ArtifactError> {
+    /// When the artifact is missing or damaged, or the layout cannot be written. Also when the
+    /// layout is a registry with several versions, or has a newer version and the reference names
+    /// none.
+    pub fn pull(&self, target: &OciLayout) -> Result<(Artifact, bool), ArtifactError> {
         if target.artifacts()?.len() > 1 {
             let message = format!(
                 "`{}` has several versions, so it is a registry; choose another directory",
@@ -108,16 +112,18 @@ impl Reference {
             );
             return Err(ArtifactError::WrongTarget(message));
         }
-        let manifests = match &self.place {
-            Place::Directory(_) => Artifact::open(self)?.copy_blobs(target)?,
-            Place::Registry { host, repository } => {
-                Remote::connect(host, repository)?.pull(&self.which, target)?
+
+        let manifests = match &self.location {
+            ArtifactLocation::Directory(_) => Artifact::open(self)?.copy_blobs(target)?,
+            ArtifactLocation::Registry { host, repository } => {
+                RegistryClient::connect(host, repository)?.pull(&self.selector, target)?
             }
         };
-        let mut new = Index::default();
+        let mut new = OciIndex::default();
         manifests.into_iter().for_each(|manifest| new.add(manifest));
         let artifact = Artifact::only(target, &new)?;
         artifact.check_contents()?;
+
         let is_new = target.update_index(|index| {
             let known = target
                 .artifacts_in(index)?
@@ -125,7 +131,7 @@ impl Reference {
                 .filter_map(|(_, manifest)| manifest.parsed_version())
                 .max();
             if let Some(known) = known.filter(|known| {
-                self.which == Which::Newest && artifact.parsed_version() < Some(*known)
+                self.selector == VersionSelector::Newest && artifact.parsed_version() < Some(*known)
             }) {
                 let (found, name) = match artifact.parsed_version() {
                     Some(version) => (version.to_string(), format!("{self}:{version}")),
@@ -143,35 +149,38 @@ impl Reference {
             }
             Ok(std::mem::replace(index, new.clone()) != new)
         });
+
         target.remove_unused()?;
         Ok((artifact, is_new?))
     }
 }
 
 impl Artifact {
-    /// The artifact with its signatures as one file: a tar archive of the layout. Equal artifacts give equal bytes.
+    /// The artifact with its signatures as one file: a tar archive of the layout. Equal artifacts
+    /// give equal bytes.
     ///
     /// # Errors
     /// When something is damaged, or there is no temporary directory.
     pub fn pack(&self) -> Result<Vec<u8>, ArtifactError> {
-        let (_directory, layout) = Layout::temporary()?;
+        let (_directory, layout) = OciLayout::temporary()?;
         self.copy_to(&layout)?;
         archive::write(&layout.files()?)
             .map_err(|error| ArtifactError::damaged(layout.root().display(), error))
     }
 
-    /// The parts that a place needs, if it has the manifests `known` and some blobs.
+    /// The uploads that a destination needs, given the manifests and blobs that it has.
     fn parts_except(
         &self,
         known: &[Digest],
         has_blob: impl Fn(&Descriptor) -> Result<bool, ArtifactError>,
-    ) -> Result<Vec<Part>, ArtifactError> {
-        let part = |kind, name: &str, blob: &Descriptor| Part {
+    ) -> Result<Vec<PendingUpload>, ArtifactError> {
+        let part = |kind, name: &str, blob: &Descriptor| PendingUpload {
             kind,
             name: name.to_owned(),
             digest: blob.digest.clone(),
             size: blob.size,
         };
+
         let mut parts = Vec::new();
         for (_, signature) in self
             .referrers()?
@@ -189,6 +198,7 @@ impl Artifact {
                     .map(|bundle| part("signature", name, bundle)),
             );
         }
+
         if !known.contains(self.digest()) {
             let manifest = self.layout().read_manifest(self.descriptor())?;
             for (name, blob) in manifest
@@ -207,10 +217,11 @@ impl Artifact {
                 self.descriptor(),
             ));
         }
+
         Ok(parts)
     }
 
-    fn copy_to(&self, target: &Layout) -> Result<bool, ArtifactError> {
+    fn copy_to(&self, target: &OciLayout) -> Result<bool, ArtifactError> {
         self.check_version(target, &target.index()?)?;
         let manifests = self.copy_blobs(target)?;
         target.update_index(|index| {
@@ -224,7 +235,7 @@ impl Artifact {
     }
 
     /// Copies everything except for the index. Returns the manifests for the index.
-    fn copy_blobs(&self, target: &Layout) -> Result<Vec<Descriptor>, ArtifactError> {
+    fn copy_blobs(&self, target: &OciLayout) -> Result<Vec<Descriptor>, ArtifactError> {
         let mut manifests: Vec<Descriptor> = self
             .referrers()?
             .into_iter()
@@ -247,7 +258,7 @@ impl Artifact {
     }
 
     /// Whether no other artifact has the same version.
-    fn check_version(&self, target: &Layout, index: &Index) -> Result<(), ArtifactError> {
+    fn check_version(&self, target: &OciLayout, index: &OciIndex) -> Result<(), ArtifactError> {
         let others = target.artifacts_in(index)?;
         if others.iter().any(|(descriptor, manifest)| {
             manifest.version() == self.version() && descriptor.digest != *self.digest()

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// Contracts, features, herds and settings come only from the artifact. Everything else, such as data, is in the directory.
+/// Contracts, features, herds and settings come only from the artifact. Everything else, such as
+/// data, is in the directory.
 ///
-/// It has no directory for a check cache, because that of the directory is about other files.
+/// The check cache is disabled, because the directory's cache describes other files.
 #[derive(Debug)]
 pub struct ArtifactTree {
     artifact: MemoryTree,

@@ -1,4 +1,4 @@
-//! Compares an artifact with what the caller demands: which keys count, and which statements must be signed.
+//! Verifies an artifact against a trust policy: the trusted keys, and the required attestations.
 //!
 //! | Check | What must hold |
 //! |---|---|
@@ -11,20 +11,22 @@
 //! | `tests` | it is signed that all tests of the artifact passed |
 
 use crate::artifact::Artifact;
-use crate::bundle::{self, Bundle, Signer};
-use crate::error::{ArtifactError, NO_KEYLESS};
+use crate::bundle::{self, ArtifactSigner, SignatureBundle};
+use crate::error::{ArtifactError, NO_KEYLESS, VerifyError};
 use crate::keys::PublicKey;
-use crate::oci::{Descriptor, Manifest};
-use crate::statement::{CHANGES, Changes, PROVENANCE, Statement, TEST_RESULT, TestResults};
+use crate::oci::{Descriptor, OciManifest};
+use crate::statement::{
+    Attestation, AttestedChanges, CHANGES, PROVENANCE, TEST_RESULT, TestResults,
+};
 use runi_lang::workspace::manifest::{KeyOwner, Policy, Purpose, Requirement, TrustedKey};
 use runi_model::scalar::{Date, Version};
 use runi_model::text::quoted;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The demands of the caller. They never come from the artifact.
+/// What the verifier requires. It never comes from the artifact itself.
 #[derive(Debug, Clone)]
-pub struct Trust {
+pub struct TrustPolicy {
     /// The name that the artifact must have. `None` if any workspace is accepted.
     pub workspace: Option<String>,
     pub keys: BTreeMap<String, TrustedKey>,
@@ -36,8 +38,8 @@ pub struct Trust {
     pub today: Date,
 }
 
-impl Trust {
-    /// Demands a signature, but no particular statement, and no commit.
+impl TrustPolicy {
+    /// Requires a trusted signature, but no particular attestation and no commit.
     #[must_use]
     pub fn any_statement(mut self) -> Self {
         self.policy.require.clear();
@@ -45,39 +47,43 @@ impl Trust {
         self
     }
 
-    /// With a clock that is before a signed time, expired keys would count again. `signed` is in RFC 3339.
-    pub(crate) fn check_clock(&self, signed: Option<&str>) -> Result<String, String> {
+    /// Rejects a clock that is behind `signed` (RFC 3339), because expired keys would be valid
+    /// again.
+    pub(crate) fn check_clock(&self, signed: Option<&str>) -> CheckResult {
         let signed = signed
             .and_then(|time| chrono::DateTime::parse_from_rfc3339(time).ok())
             .map_or(0, |time| time.timestamp());
         if Date::from_unix(signed - CLOCK_TOLERANCE) > self.today {
-            return Err(format!(
-                "it was made on {}, but this machine has {}; correct the clock",
-                Date::from_unix(signed),
-                self.today
-            ));
+            return Err(VerifyError::ClockBehind {
+                signed: Date::from_unix(signed),
+                today: self.today,
+            });
         }
         Ok(format!("today is {}", self.today))
     }
 }
 
-/// By how many seconds the clocks of two machines may differ.
+/// The tolerated clock skew, in seconds.
 const CLOCK_TOLERANCE: i64 = 86_400;
 
+/// A check that passes describes what it found.
+type CheckResult = Result<String, VerifyError>;
+
+/// The result of one check, such as `signature`, with what it found or why it failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Check {
+pub struct VerificationCheck {
     pub name: &'static str,
     pub passed: bool,
     pub detail: String,
 }
 
-/// All checks that were made.
+/// The outcome of [`verify`], with one entry per check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verification {
     pub name: String,
     pub version: Option<String>,
     pub digest: String,
-    pub checks: Vec<Check>,
+    pub checks: Vec<VerificationCheck>,
 }
 
 impl Verification {
@@ -86,28 +92,30 @@ impl Verification {
         self.checks.iter().all(|check| check.passed)
     }
 
-    pub fn failed(&self) -> impl Iterator<Item = &Check> {
+    pub fn failed(&self) -> impl Iterator<Item = &VerificationCheck> {
         self.checks.iter().filter(|check| !check.passed)
     }
 }
 
+/// Runs every check that `trust` requires. A failed check does not stop the others.
 #[must_use]
-pub fn verify(artifact: &Artifact, trust: &Trust) -> Verification {
+pub fn verify(artifact: &Artifact, trust: &TrustPolicy) -> Verification {
     let contents = match artifact.check_contents() {
         Ok(files) => Ok(format!(
             "{} layers and {files} files match their hashes",
             artifact.layers().len()
         )),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     };
     let found = signatures(artifact, trust);
     let name = match &trust.workspace {
-        Some(wanted) if wanted != artifact.name() => Err(format!(
-            "this is the artifact of `{}`, not of `{wanted}`",
-            artifact.name()
-        )),
+        Some(wanted) if wanted != artifact.name() => Err(VerifyError::WrongWorkspace {
+            found: artifact.name().to_owned(),
+            expected: wanted.clone(),
+        }),
         _ => Ok(artifact.name().to_owned()),
     };
+
     let mut checks = vec![
         check("name", name),
         check("contents", contents),
@@ -118,7 +126,10 @@ pub fn verify(artifact: &Artifact, trust: &Trust) -> Verification {
     // A trusted identity may have signed failed tests or a denied change, which must not be missed.
     let is_identity = |key: &TrustedKey| matches!(key.owner, KeyOwner::Identity(_));
     if !cfg!(feature = "keyless") && trust.keys.values().any(is_identity) {
-        checks.push(check("keyless", Err(NO_KEYLESS.to_string())));
+        checks.push(check(
+            "keyless",
+            Err(ArtifactError::from(NO_KEYLESS).into()),
+        ));
     }
 
     let require = |requirement: Requirement| trust.policy.require.contains(&requirement);
@@ -144,26 +155,26 @@ pub fn verify(artifact: &Artifact, trust: &Trust) -> Verification {
     }
 }
 
-fn check(name: &'static str, result: Result<String, String>) -> Check {
+fn check(name: &'static str, result: CheckResult) -> VerificationCheck {
     let passed = result.is_ok();
-    Check {
+    VerificationCheck {
         name,
         passed,
-        detail: result.unwrap_or_else(|reason| reason),
+        detail: result.unwrap_or_else(|error| error.to_string()),
     }
 }
 
-/// What was found beside an artifact.
+/// The signatures attached to an artifact.
 #[derive(Default)]
-struct Signatures {
+struct AttachedSignatures {
     /// The statements about the artifact by trusted keys, with the names of the keys.
-    statements: Vec<(String, Statement)>,
-    /// Why other signatures do not count.
+    statements: Vec<(String, Attestation)>,
+    /// Why other signatures were ignored.
     ignored: BTreeSet<String>,
 }
 
-impl Signatures {
-    fn summary(&self) -> Result<String, String> {
+impl AttachedSignatures {
+    fn summary(&self) -> CheckResult {
         let keys: BTreeSet<&str> = self
             .statements
             .iter()
@@ -171,12 +182,14 @@ impl Signatures {
             .collect();
         match (keys.is_empty(), self.ignored.is_empty()) {
             (false, _) => Ok(format!("by {}", quoted(keys.into_iter()))),
-            (true, true) => Err("nobody has signed it".to_owned()),
-            (true, false) => Err(self.ignored.iter().cloned().collect::<Vec<_>>().join("; ")),
+            (true, true) => Err(VerifyError::Unsigned),
+            (true, false) => Err(VerifyError::NoTrustedSignature(
+                self.ignored.iter().cloned().collect(),
+            )),
         }
     }
 
-    fn of(&self, predicate_type: &str) -> impl Iterator<Item = &Statement> {
+    fn of(&self, predicate_type: &str) -> impl Iterator<Item = &Attestation> {
         self.statements
             .iter()
             .map(|(_, statement)| statement)
@@ -184,11 +197,11 @@ impl Signatures {
     }
 }
 
-fn signatures(artifact: &Artifact, trust: &Trust) -> Signatures {
-    let mut found = Signatures::default();
+fn signatures(artifact: &Artifact, trust: &TrustPolicy) -> AttachedSignatures {
+    let mut found = AttachedSignatures::default();
     for bundle in artifact.bundles().unwrap_or_else(|error| vec![Err(error)]) {
         match bundle
-            .map_err(|error| error.to_string())
+            .map_err(VerifyError::from)
             .and_then(|bundle| trusted(&bundle, trust))
         {
             Ok((_, statement)) if !statement.is_about(artifact.digest()) => {
@@ -198,7 +211,7 @@ fn signatures(artifact: &Artifact, trust: &Trust) -> Signatures {
             }
             Ok(signed) => found.statements.push(signed),
             Err(reason) => {
-                found.ignored.insert(reason);
+                found.ignored.insert(reason.to_string());
             }
         }
     }
@@ -206,15 +219,19 @@ fn signatures(artifact: &Artifact, trust: &Trust) -> Signatures {
 }
 
 /// The trusted key or identity that signed a bundle, and its statement.
-pub(crate) fn trusted(bundle: &Bundle, trust: &Trust) -> Result<(String, Statement), String> {
+pub(crate) fn trusted(
+    bundle: &SignatureBundle,
+    trust: &TrustPolicy,
+) -> Result<(String, Attestation), VerifyError> {
     if trust.keys.is_empty() {
-        return Err("no key is trusted here: `[keys]` is empty".to_owned());
+        return Err(VerifyError::NoTrustedKeys);
     }
+
     let certified = match bundle.hint {
         Some(_) => None,
         None => Some(bundle.verify_identity(trust.trusted_root.as_deref())?),
     };
-    let signed: Vec<(&String, &TrustedKey, Statement)> = trust
+    let signed: Vec<(&String, &TrustedKey, Attestation)> = trust
         .keys
         .iter()
         .filter_map(|(name, key)| {
@@ -232,36 +249,41 @@ pub(crate) fn trusted(bundle: &Bundle, trust: &Trust) -> Result<(String, Stateme
             Some((name, key, statement))
         })
         .collect();
-    // Several entries can stand for one signer, and the strictest one counts.
+
+    // Several entries can match one signer. The strictest one wins.
     if let Some((name, why)) = signed
         .iter()
         .find_map(|(name, key, _)| Some((name, key.objection(trust.purpose, trust.today)?)))
     {
-        return Err(format!("the key `{name}` {why}"));
+        return Err(VerifyError::KeyRejected {
+            name: (*name).clone(),
+            reason: why,
+        });
     }
+
     signed
         .into_iter()
         .next()
         .map(|(name, _, statement)| (name.clone(), statement))
         .ok_or_else(|| match certified {
-            Some((certified, _)) => format!("`[keys]` does not trust {certified}"),
-            None => format!(
-                "a signature is invalid, or by a key that is not trusted ({})",
-                bundle.hint.as_deref().unwrap_or_default()
-            ),
+            Some((certified, _)) => VerifyError::UntrustedIdentity(certified.to_string()),
+            None => VerifyError::UntrustedKey {
+                hint: bundle.hint.clone().unwrap_or_default(),
+            },
         })
 }
 
 fn provenance(
     artifact: &Artifact,
-    found: &Signatures,
+    found: &AttachedSignatures,
     allow_uncommitted: bool,
-) -> Result<String, String> {
+) -> CheckResult {
     let statement = found
         .of(PROVENANCE)
         .next()
-        .ok_or("no trusted key has signed where it comes from")?;
-    let claims_changes = |signed: &Statement| {
+        .ok_or(VerifyError::MissingProvenance)?;
+
+    let claims_changes = |signed: &Attestation| {
         signed
             .predicate
             .pointer("/buildDefinition/externalParameters/uncommitted")
@@ -271,8 +293,9 @@ fn provenance(
         .of(PROVENANCE)
         .any(|signed| claims_changes(signed) != Some(artifact.has_uncommitted_files()))
     {
-        return Err("the signed statement contradicts the artifact".to_owned());
+        return Err(VerifyError::ContradictoryProvenance);
     }
+
     let builder = statement
         .predicate
         .pointer("/runDetails/builder/id")
@@ -285,43 +308,39 @@ fn provenance(
 }
 
 /// Describes the commit of an artifact. Each signature covers it, because it is in the manifest.
-fn commit(artifact: &Artifact, allow_uncommitted: bool) -> Result<String, String> {
+fn commit(artifact: &Artifact, allow_uncommitted: bool) -> CheckResult {
     if artifact.has_uncommitted_files() && !allow_uncommitted {
-        return Err("it contains files that were not committed, and `[policy]` does not have `allow_uncommitted = true`".to_owned());
+        return Err(VerifyError::UncommittedFiles);
     }
     match artifact.revision() {
         Some(revision) => Ok(format!("commit {}", revision.get(..12).unwrap_or(revision))),
         None if allow_uncommitted => Ok("no commit".to_owned()),
-        None => Err("it was not built from a commit, and `[policy]` does not have `allow_uncommitted = true`".to_owned()),
+        None => Err(VerifyError::NoCommit),
     }
 }
 
-fn tests(found: &Signatures) -> Result<String, String> {
+fn tests(found: &AttachedSignatures) -> CheckResult {
     let results: Vec<(TestResults, bool)> = found
         .of(TEST_RESULT)
         .filter_map(|signed| TestResults::read(&signed.predicate))
         .collect();
     if let Some((results, _)) = results.iter().find(|(_, passed)| !passed) {
-        return Err(format!(
-            "{} failed: {}",
-            results.failed_tests.len(),
-            results.failed_tests.join(", ")
-        ));
+        return Err(VerifyError::FailedTests(results.failed_tests.clone()));
     }
-    let (results, _) = results
-        .first()
-        .ok_or("no trusted key has signed that its tests passed")?;
+    let (results, _) = results.first().ok_or(VerifyError::MissingTestResults)?;
     Ok(format!("{} passed", results.tests()))
 }
 
-/// Nobody signs the order of the statements, so any denial wins.
-fn changes(artifact: &Artifact, found: &Signatures) -> Result<String, String> {
-    let signed: Vec<Changes> = found
+/// The order of attestations is not signed, so any denial wins.
+fn changes(artifact: &Artifact, found: &AttachedSignatures) -> CheckResult {
+    let signed: Vec<AttestedChanges> = found
         .of(CHANGES)
         .filter_map(|signed| serde_json::from_value(signed.predicate.clone()).ok())
         .collect();
     if let Some(changes) = signed.iter().find(|changes| changes.denied) {
-        return Err(format!("a change since {} is denied", changes.since));
+        return Err(VerifyError::DeniedChange {
+            since: changes.since.clone(),
+        });
     }
     // A comparison with itself finds nothing.
     let earlier = signed
@@ -330,18 +349,18 @@ fn changes(artifact: &Artifact, found: &Signatures) -> Result<String, String> {
         .filter(|since| Some(*since) < artifact.parsed_version());
     match earlier.max() {
         Some(since) => Ok(format!("no change since {since} is denied")),
-        None => Err("no trusted key has signed what has changed since an earlier version; use `runi artifact sign --against`".to_owned()),
+        None => Err(VerifyError::MissingChanges),
     }
 }
 
-/// The annotation of a signature with the type of its statement.
+/// Signature annotation: the predicate type.
 pub(crate) const PREDICATE_TYPE: &str = "dev.sigstore.bundle.predicateType";
-/// The annotation of a signature with the name of its signer.
+/// Signature annotation: the signer's name.
 const KEY: &str = "runi.key";
 
 impl Artifact {
     /// The manifests of the signatures beside the artifact.
-    pub(crate) fn referrers(&self) -> Result<Vec<(Descriptor, Manifest)>, ArtifactError> {
+    pub(crate) fn referrers(&self) -> Result<Vec<(Descriptor, OciManifest)>, ArtifactError> {
         let mut found = Vec::new();
         for descriptor in self.layout().index()?.manifests {
             if descriptor.artifact_type.as_deref() == Some(bundle::MEDIA_TYPE) {
@@ -359,24 +378,34 @@ impl Artifact {
     }
 
     /// The signatures beside the artifact, each an error if it is damaged.
-    fn bundles(&self) -> Result<Vec<Result<Bundle, ArtifactError>>, ArtifactError> {
+    fn bundles(&self) -> Result<Vec<Result<SignatureBundle, ArtifactError>>, ArtifactError> {
         let layers = self
             .referrers()?
             .into_iter()
             .flat_map(|(_, manifest)| manifest.layers);
         Ok(layers
-            .map(|layer| self.layout().read(&layer).and_then(Bundle::from_json))
+            .map(|layer| {
+                self.layout()
+                    .read(&layer)
+                    .and_then(SignatureBundle::from_json)
+            })
             .collect())
     }
 
-    /// Signs a statement about the artifact, and stores it beside the artifact. It replaces an earlier one of the same type and signer.
+    /// Signs a statement about the artifact, and stores it beside the artifact. It replaces an
+    /// earlier one of the same type and signer.
     ///
     /// # Errors
     /// When it cannot be signed or written.
-    pub fn attach(&self, statement: &Statement, signer: &Signer) -> Result<(), ArtifactError> {
-        let bundle = Bundle::sign(statement, signer)?;
+    pub fn attach(
+        &self,
+        statement: &Attestation,
+        signer: &ArtifactSigner,
+    ) -> Result<(), ArtifactError> {
+        let bundle = SignatureBundle::sign(statement, signer)?;
         let layer = self.layout().write(bundle::MEDIA_TYPE, bundle.as_json())?;
-        let mut manifest = Manifest::new(bundle::MEDIA_TYPE, vec![layer]);
+
+        let mut manifest = OciManifest::new(bundle::MEDIA_TYPE, vec![layer]);
         let subject = self.descriptor();
         manifest.subject = Some(Descriptor {
             annotations: BTreeMap::new(),
@@ -391,6 +420,7 @@ impl Artifact {
         .into();
         let mut written = self.layout().write_manifest(&manifest)?;
         written.annotations = manifest.annotations.clone();
+
         let mut replaced = self.referrers()?;
         replaced.retain(|(_, other)| other.annotations == manifest.annotations);
         self.layout().update_index(|index| {

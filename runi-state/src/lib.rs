@@ -1,13 +1,28 @@
-//! The state that Runi stores: `.runi` in a workspace, and a key of the user outside of all workspaces.
+//! Local state: a workspace's `.runi` directory, and a per-user key outside all workspaces.
 //!
-//! A workspace may come from an untrusted author, and its `.runi` with it, because git can commit ignored files. Therefore:
+//! A workspace may come from an untrusted author, and its `.runi` with it, because git can commit
+//! ignored files. Therefore:
 //!
-//! - Nothing in `.runi` is read or written through a symbolic link ([`readable_path`], [`writable_path`], [`create_directory`]), since a
-//!   committed link could lead out of the workspace. To put `.runi` on another disk, mount it.
-//! - Data that is used without being verified again (the check cache, the journal of an interrupted publish, a generated key) is sealed
-//!   with the user's key ([`UserKey`]), which is never stored in a workspace.
+//! - Nothing in `.runi` is read or written through a symbolic link ([`readable_path`],
+//!   [`writable_path`], [`create_directory`]), since a committed link could lead out of the
+//!   workspace. To put `.runi` on another disk, mount it.
+//! - Data that is used without being verified again (the check cache, the journal of an interrupted
+//!   publish, a generated key) is sealed with the user's key ([`UserKey`]), which is never stored
+//!   in a workspace.
 //!
 //! [`read_file`] reads any other file of a workspace, and [`write_file`] replaces it atomically.
+//!
+//! ```
+//! let workspace = tempfile::tempdir()?;
+//! let root = workspace.path();
+//!
+//! let path = runi_state::writable_path(root, "cache/index")?;
+//! runi_state::write_file(&path, b"42")?;
+//!
+//! assert_eq!(runi_state::read_file(root, ".runi/cache/index", 1024)?, b"42");
+//! assert!(runi_state::read_file(root, "../outside", 1024).is_err());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 use std::io::{self, Read, Write};
 use std::path::{Component, Path, PathBuf};
@@ -15,7 +30,8 @@ use uuid::Uuid;
 
 /// The directory in a workspace for Runi's own files.
 pub const DIRECTORY: &str = ".runi";
-/// The directory in it through which erasures tell a scenario that an input has only lost rows. In a cluster, those of other herds see it, too.
+/// The subdirectory in which erasures record that an input has only lost rows. In a cluster,
+/// downstream scenarios in other herds read it too.
 pub const REWRITES: &str = "rewrites";
 
 /// A path in `.runi` that cannot be used.
@@ -118,10 +134,10 @@ pub fn check_file(path: &Path) -> Result<(), StateError> {
     }
 }
 
-/// Reads a file of a workspace that may come from an untrusted author. `relative` has `/` and starts at `root`.
+/// Reads a file from an untrusted workspace. `relative` is `/`-separated and relative to `root`.
 ///
-/// The path must be a regular file inside of `root`, and must not lead through links. A link could lead to any file of the machine, a pipe
-/// would block for ever, and a device may have no end.
+/// The path must be a regular file inside `root`, without symbolic links. A link could expose any
+/// file on the host, a pipe could block forever, and a device may be endless.
 ///
 /// # Errors
 /// When there is no such file, it has more than `max_bytes` bytes, or it cannot be read.
@@ -133,6 +149,7 @@ pub fn read_file(root: &Path, relative: &str, max_bytes: usize) -> io::Result<Ve
             format!("it has more than {max_bytes} bytes"),
         )
     };
+
     let found = path.symlink_metadata()?;
     if found.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
@@ -143,12 +160,13 @@ pub fn read_file(root: &Path, relative: &str, max_bytes: usize) -> io::Result<Ve
             "it is not a regular file",
         ));
     }
+
     let size = usize::try_from(found.len())
         .ok()
         .filter(|size| *size <= max_bytes)
         .ok_or_else(too_large)?;
     let mut bytes = Vec::with_capacity(size);
-    // Files of `/proc` have content although their size is 0, and any file may grow.
+    // Files in `/proc` report a size of 0, and any file may grow.
     std::fs::File::open(path)?
         .take(max_bytes as u64 + 1)
         .read_to_end(&mut bytes)?;
@@ -159,7 +177,7 @@ pub fn read_file(root: &Path, relative: &str, max_bytes: usize) -> io::Result<Ve
     }
 }
 
-/// The path of a file inside of `root`, which need not exist.
+/// The path of a file inside `root`, which need not exist.
 ///
 /// # Errors
 /// When the path leaves `root`, or a part of it is a link.
@@ -181,18 +199,18 @@ pub fn path_without_links(root: &Path, relative: &str) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// The random key of the user. It is created on first use and never stored in a workspace.
+/// A random per-user key, created on first use and never stored in a workspace.
 ///
-/// Its file is `$XDG_STATE_HOME/runi/key`, else `~/.local/state/runi/key` (`%LOCALAPPDATA%\runi\key` on Windows). Only its owner may read
-/// it.
+/// Its file is `$XDG_STATE_HOME/runi/key`, else `~/.local/state/runi/key`
+/// (`%LOCALAPPDATA%\runi\key` on Windows). Only its owner may read it.
 #[derive(Clone)]
 pub struct UserKey([u8; 32]);
 
 impl UserKey {
     /// Returns the key for use with the workspace at `root`, and creates it if necessary.
     ///
-    /// `None` when there is no home directory, when it is not writable, when others may read the key, or when the key would be inside the
-    /// workspace.
+    /// `None` when there is no home directory, when it is not writable, when others may read the
+    /// key, or when the key would be inside the workspace.
     #[must_use]
     pub fn for_workspace(root: &Path) -> Option<Self> {
         match Self::load_or_create(root) {
@@ -224,7 +242,7 @@ impl UserKey {
         }
     }
 
-    /// A keyed hash of `bytes`. A seal is valid only for its `purpose`.
+    /// A keyed BLAKE3 MAC of `bytes`. `purpose` provides domain separation.
     #[must_use]
     pub fn seal(&self, purpose: &str, bytes: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
@@ -242,8 +260,7 @@ impl std::fmt::Debug for UserKey {
     }
 }
 
-/// A directory of the user, outside of all workspaces, such as `~/.local/state/runi/keys`. It is created if it is missing. Only its owner may
-/// read it.
+/// Creates and returns a private per-user directory, such as `~/.local/state/runi/keys`.
 ///
 /// # Errors
 /// When there is no home directory, or when it cannot be written.
@@ -256,7 +273,7 @@ pub fn user_directory(name: &str) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// The directory for the user's state of Runi.
+/// Runi's [XDG state directory](https://specifications.freedesktop.org/basedir-spec/latest/).
 fn user_state_directory() -> Option<PathBuf> {
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);
     let state = std::env::var_os("XDG_STATE_HOME")
@@ -336,14 +353,15 @@ pub fn create_private_file(directory: &Path, path: &Path, bytes: &[u8]) -> io::R
         .map_err(|error| error.error)
 }
 
-/// Writes a temporary file and renames it, so that after a crash the file has either the old or the new content. Creates the directory if
-/// necessary. An existing file keeps its permissions, a new one gets the user's default permissions.
+/// Replaces a file atomically and durably, creating its directory if necessary. An existing file
+/// keeps its permissions.
 ///
 /// # Errors
 /// When the directory or the file cannot be written.
 pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(directory)?;
+
     let (temporary, mut file) = open_temporary(directory, path)?;
     let written = file
         .write_all(bytes)
@@ -356,6 +374,7 @@ pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
         let _ = std::fs::remove_file(&temporary);
         return Err(error);
     }
+
     // Not every system can open or sync a directory. The file itself is complete.
     match std::fs::File::open(directory).and_then(|directory| directory.sync_all()) {
         Err(error)
@@ -370,11 +389,11 @@ pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// How the names of temporary files begin.
+/// The name prefix of temporary files.
 pub const TEMPORARY: &str = ".runi-tmp-";
 
-/// Creates an empty file beside `path`, and locks it. Its name depends only on `path`, so whoever writes this file again also replaces what a
-/// killed process has left.
+/// Creates and locks an empty file next to `path`. Its name is deterministic, so the next write
+/// reuses what a killed process left behind.
 fn open_temporary(directory: &Path, path: &Path) -> io::Result<(PathBuf, std::fs::File)> {
     let name = blake3::hash(path.file_name().unwrap_or_default().as_encoded_bytes()).to_hex();
     let temporary = directory.join(format!("{TEMPORARY}{}", name.get(..16).unwrap_or_default()));

@@ -1,7 +1,9 @@
-//! Log records in the forward protocol of Fluentd and Fluent Bit: `[tag, [[time, record], …], {"chunk": id}]` as MessagePack.
+//! Encodes log records in the
+//! [Forward protocol](https://github.com/fluent/fluentd/wiki/Forward-Protocol-Specification-v1) of
+//! Fluentd and Fluent Bit: `[tag, [[time, record], …], {"chunk": id}]` as MessagePack.
 
-use crate::log::Record;
-use crate::transport::Message;
+use crate::log::RunLogRecord;
+use crate::transport::ExportMessage;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rmp::encode::{
@@ -11,12 +13,12 @@ use serde_json::Value;
 use std::time::UNIX_EPOCH;
 
 const TAG: &str = "runi";
-/// The type of the extension for times with nanoseconds.
+/// The MessagePack extension type for timestamps with nanoseconds.
 const EVENT_TIME: i8 = 0;
 
-/// The receiver answers with the key of the message.
-pub(crate) fn message(records: &[Record]) -> Message {
-    let mut message = Message {
+/// The receiver acknowledges the message by returning its key.
+pub(crate) fn message(records: &[RunLogRecord]) -> ExportMessage {
+    let mut message = ExportMessage {
         key: STANDARD.encode(uuid::Uuid::new_v4()),
         body: Vec::new(),
     };
@@ -25,9 +27,10 @@ pub(crate) fn message(records: &[Record]) -> Message {
     message
 }
 
-fn write(out: &mut Vec<u8>, records: &[Record], chunk: &str) -> Result<(), ValueWriteError> {
+fn write(out: &mut Vec<u8>, records: &[RunLogRecord], chunk: &str) -> Result<(), ValueWriteError> {
     write_array_len(out, 3)?;
     write_str(out, TAG)?;
+
     write_array_len(out, records.len() as u32)?;
     for record in records {
         let time = record.time.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -38,6 +41,7 @@ fn write(out: &mut Vec<u8>, records: &[Record], chunk: &str) -> Result<(), Value
                 .map(u32::to_be_bytes)
                 .concat(),
         );
+
         let mut fields = vec![
             ("message", record.message.as_str().into()),
             ("level", record.level.as_str().into()),
@@ -48,9 +52,11 @@ fn write(out: &mut Vec<u8>, records: &[Record], chunk: &str) -> Result<(), Value
                 ("span_id", format!("{span:016x}").into()),
             ]);
         }
+
         write_map_len(out, (fields.len() + record.attributes.len()) as u32)?;
         for (name, value) in fields.iter().chain(&record.attributes) {
-            // Elasticsearch would read `runi.contract` as a text and as the object around `runi.contract.hash`.
+            // Elasticsearch would map `runi.contract` both as a string and as the parent of
+            // `runi.contract.hash`.
             write_str(out, &name.trim_start_matches("runi.").replace('.', "_"))?;
             match value {
                 Value::String(text) => write_str(out, text)?,
@@ -58,6 +64,7 @@ fn write(out: &mut Vec<u8>, records: &[Record], chunk: &str) -> Result<(), Value
             }
         }
     }
+
     write_map_len(out, 1)?;
     write_str(out, "chunk")?;
     write_str(out, chunk)

@@ -1,19 +1,18 @@
-//! Tells other systems about runs: metrics, traces, logs and lineage.
+//! Exports runs as OpenTelemetry traces and logs, Prometheus metrics, Fluentd records and
+//! OpenLineage events.
 //!
-//! ```text
-//! run        a run, its attempts, and why they have ended
-//! work       what a run reads, computes and writes, as names and numbers
-//! names      the names of datasets
-//! metrics    the text format of Prometheus
-//! totals     the metrics of a scenario
-//! trace      the spans of a run
-//! log        the log records of a run
-//! otlp       spans and log records for OpenTelemetry
-//! fluent     log records for Fluentd and Fluent Bit
-//! lineage    the events of OpenLineage
-//! settings   the environment variables
-//! queue      lets nobody wait for a receiver
-//! transport  sends one message
+//! A run sends nothing itself. [`WorkSummary`] extracts names and numbers from its record, never
+//! row values, and all signals are derived from that. [`Telemetry`] queues them for the receivers
+//! in [`TelemetrySettings`]. A slow receiver loses messages instead of delaying runs.
+//!
+//! ```
+//! use runi_telemetry::metrics::{Metric, Metrics};
+//!
+//! const RUNS: Metric = Metric("runs_total", "Finished runs.");
+//!
+//! let mut metrics = Metrics::default();
+//! metrics.add(RUNS, &[("state", "failed")], 2.0);
+//! assert!(metrics.to_string().contains(r#"runs_total{state="failed"} 2"#));
 //! ```
 
 mod fluent;
@@ -30,96 +29,103 @@ mod trace;
 mod transport;
 mod work;
 
-pub use names::{OwnPlace, Places};
-pub use queue::Delivery;
-pub use run::{Attempt, Cause, Run, Scenario, Slice, process_cpu};
-pub use settings::Settings;
-pub use totals::Totals;
+pub use names::{DatasetNamer, EnvironmentOutputs};
+pub use queue::DeliveryStats;
+pub use run::{
+    AttemptTelemetry, EndCause, RunTelemetry, ScenarioLabels, SliceTelemetry, process_cpu,
+};
+pub use settings::TelemetrySettings;
+pub use totals::ScenarioTotals;
 pub use trace::TraceParent;
-pub use work::{Dataset, Work};
+pub use work::{DatasetTelemetry, WorkSummary};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use log::{Level, Record};
+use log::{LogSeverity, RunLogRecord};
 use metrics::Metrics;
-use queue::Queue;
+use queue::ExportQueue;
 use serde_json::Value;
-use settings::Signal;
+use settings::TelemetrySignal;
 use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
-use transport::Message;
+use transport::ExportMessage;
 
 /// The names and values that describe a span or a log record.
 type Attributes = Vec<(&'static str, Value)>;
 
-/// Sends to all receivers that the settings name. Only [`Self::close`] waits for them.
+/// Exports to all configured receivers in the background. Only [`Self::close`] blocks.
 #[derive(Debug)]
 pub struct Telemetry {
-    settings: Settings,
-    queues: BTreeMap<Signal, Queue>,
+    settings: TelemetrySettings,
+    queues: BTreeMap<TelemetrySignal, ExportQueue>,
 }
 
 impl Telemetry {
     #[must_use]
-    pub fn new(mut settings: Settings) -> Self {
+    pub fn new(mut settings: TelemetrySettings) -> Self {
         let receivers = std::mem::take(&mut settings.receivers);
         let queues = receivers
             .into_iter()
-            .map(|(signal, transport)| (signal, Queue::start(signal, transport)))
+            .map(|(signal, transport)| (signal, ExportQueue::start(signal, transport)))
             .collect();
         Self { settings, queues }
     }
 
-    /// Whether anybody listens.
+    /// Whether any receiver is configured.
     #[must_use]
     pub fn has_receivers(&self) -> bool {
         !self.queues.is_empty()
     }
 
-    fn send(&self, signal: Signal, message: impl FnOnce() -> Message) {
+    fn send(&self, signal: TelemetrySignal, message: impl FnOnce() -> ExportMessage) {
         if let Some(queue) = self.queues.get(&signal) {
             queue.push(message());
         }
     }
 
-    fn log(&self, records: &[Record]) {
-        self.send(Signal::Logs, || {
+    fn log(&self, records: &[RunLogRecord]) {
+        self.send(TelemetrySignal::Logs, || {
             otlp::logs(&self.settings.resource, records).into()
         });
-        self.send(Signal::Fluent, || fluent::message(records));
+        self.send(TelemetrySignal::Fluent, || fluent::message(records));
     }
 
-    /// Says that a run has started. [`Self::ended`] has to follow.
-    pub fn started(&self, run: &Run, time: SystemTime) {
-        self.send(Signal::Lineage, || {
+    /// Reports the start of a run. [`Self::ended`] must follow.
+    pub fn started(&self, run: &RunTelemetry, time: SystemTime) {
+        self.send(TelemetrySignal::Lineage, || {
             lineage::event(&self.settings.lineage, run, None, time).into()
         });
-        self.log(&[Record::of(run, time, Level::Info, "the run has started")]);
+        self.log(&[RunLogRecord::of(
+            run,
+            time,
+            LogSeverity::Info,
+            "the run has started",
+        )]);
     }
 
-    /// Says that the last attempt of a run has ended, and that another one will follow.
-    pub fn repeated(&self, run: &Run, time: SystemTime) {
+    /// Reports that an attempt ended and the run will be retried.
+    pub fn repeated(&self, run: &RunTelemetry, time: SystemTime) {
         self.log(&[log::repeated(run, time)]);
     }
 
-    pub fn ended(&self, run: &Run, cause: Cause, time: SystemTime) {
-        self.send(Signal::Lineage, || {
+    pub fn ended(&self, run: &RunTelemetry, cause: EndCause, time: SystemTime) {
+        self.send(TelemetrySignal::Lineage, || {
             lineage::event(&self.settings.lineage, run, Some(cause), time).into()
         });
         if run.parent.is_none_or(TraceParent::is_sampled) {
-            self.send(Signal::Traces, || {
+            self.send(TelemetrySignal::Traces, || {
                 otlp::traces(&self.settings.resource, run, trace::spans(run, cause, time)).into()
             });
         }
         self.log(&log::ended(run, cause, time));
     }
 
-    /// Logs what has happened to a machine of the cluster.
-    pub fn note(&self, machine: &str, message: &str) {
-        let attributes = vec![("runi.node", machine.into())];
-        self.log(&[Record {
+    /// Logs an event on a cluster node.
+    pub fn note(&self, node: &str, message: &str) {
+        let attributes = vec![("runi.node", node.into())];
+        self.log(&[RunLogRecord {
             time: SystemTime::now(),
-            level: Level::Info,
+            level: LogSeverity::Info,
             message: message.to_owned(),
             attributes,
             span: None,
@@ -127,8 +133,8 @@ impl Telemetry {
     }
 
     /// Replaces the metrics of a scenario in the Pushgateway.
-    pub fn push(&self, scenario: &Scenario, totals: &Totals) {
-        self.send(Signal::Metrics, || {
+    pub fn push(&self, scenario: &ScenarioLabels, totals: &ScenarioTotals) {
+        self.send(TelemetrySignal::Metrics, || {
             let mut metrics = Metrics::default();
             totals.describe(scenario, &mut metrics);
             let group = [
@@ -140,23 +146,25 @@ impl Telemetry {
                 .iter()
                 .map(|(label, value)| format!("/{label}@base64/{}", URL_SAFE.encode(value)))
                 .collect();
-            Message {
+            ExportMessage {
                 key,
                 body: metrics.to_string().into_bytes(),
             }
         });
     }
 
-    /// What each receiver has got so far.
+    /// The delivery statistics of each receiver.
     #[must_use]
-    pub fn deliveries(&self) -> Vec<Delivery> {
-        self.queues.values().map(Queue::delivery).collect()
+    pub fn deliveries(&self) -> Vec<DeliveryStats> {
+        self.queues.values().map(ExportQueue::delivery).collect()
     }
 
-    /// Gives the receivers a short time for the last messages. What remains is dropped.
+    /// Flushes the queues for up to `RUNI_TELEMETRY_WAIT` seconds, and drops what remains.
     pub fn close(&self) {
         let end = Instant::now() + self.settings.wait;
-        self.queues.values().for_each(|queue| queue.hurry(end));
+        self.queues
+            .values()
+            .for_each(|queue| queue.set_deadline(end));
         self.queues.values().for_each(|queue| queue.finish(end));
     }
 }

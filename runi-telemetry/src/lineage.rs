@@ -1,7 +1,8 @@
-//! The events of [OpenLineage](https://openlineage.io/docs/spec/object-model). A scenario in an environment is a job.
+//! The events of [OpenLineage](https://openlineage.io/docs/spec/object-model). A scenario in an
+//! environment is a job.
 
-use crate::run::{Cause, Run, Scenario};
-use crate::work::{Check, Column, Dataset, Rule};
+use crate::run::{EndCause, RunTelemetry, ScenarioLabels};
+use crate::work::{CheckTelemetry, ColumnTelemetry, DatasetTelemetry, RuleTelemetry};
 use chrono::{DateTime, SecondsFormat};
 use runi_model::interval::Interval;
 use runi_model::sql::Influence;
@@ -14,44 +15,45 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PRODUCER: &str = concat!("urn:runi:producer:", env!("CARGO_PKG_VERSION"));
 
 /// The key of a facet, and the version and the name of its schema.
-struct Facet(&'static str, &'static str, &'static str);
+struct FacetSchema(&'static str, &'static str, &'static str);
 
-const ASSERTIONS: Facet = Facet(
+const ASSERTIONS: FacetSchema = FacetSchema(
     "dataQualityAssertions",
     "1-2-0",
     "DataQualityAssertionsDatasetFacet",
 );
-const COLUMN_LINEAGE: Facet = Facet("columnLineage", "1-2-0", "ColumnLineageDatasetFacet");
-const ENGINE: Facet = Facet("processing_engine", "1-1-1", "ProcessingEngineRunFacet");
-const ERROR: Facet = Facet("errorMessage", "1-0-1", "ErrorMessageRunFacet");
-const INPUT_STATISTICS: Facet = Facet(
+const COLUMN_LINEAGE: FacetSchema =
+    FacetSchema("columnLineage", "1-2-0", "ColumnLineageDatasetFacet");
+const ENGINE: FacetSchema = FacetSchema("processing_engine", "1-1-1", "ProcessingEngineRunFacet");
+const ERROR: FacetSchema = FacetSchema("errorMessage", "1-0-1", "ErrorMessageRunFacet");
+const INPUT_STATISTICS: FacetSchema = FacetSchema(
     "inputStatistics",
     "1-0-0",
     "InputStatisticsInputDatasetFacet",
 );
-const JOB_TYPE: Facet = Facet("jobType", "2-0-3", "JobTypeJobFacet");
-const NOMINAL_TIME: Facet = Facet("nominalTime", "1-0-1", "NominalTimeRunFacet");
-const OUTPUT_STATISTICS: Facet = Facet(
+const JOB_TYPE: FacetSchema = FacetSchema("jobType", "2-0-3", "JobTypeJobFacet");
+const NOMINAL_TIME: FacetSchema = FacetSchema("nominalTime", "1-0-1", "NominalTimeRunFacet");
+const OUTPUT_STATISTICS: FacetSchema = FacetSchema(
     "outputStatistics",
     "1-0-2",
     "OutputStatisticsOutputDatasetFacet",
 );
-const PARENT: Facet = Facet("parent", "1-1-0", "ParentRunFacet");
-const SCHEMA: Facet = Facet("schema", "1-2-0", "SchemaDatasetFacet");
-const TAGS: Facet = Facet("tags", "1-0-0", "TagsRunFacet");
-const TESTS: Facet = Facet("test", "1-0-2", "TestRunFacet");
+const PARENT: FacetSchema = FacetSchema("parent", "1-1-0", "ParentRunFacet");
+const SCHEMA: FacetSchema = FacetSchema("schema", "1-2-0", "SchemaDatasetFacet");
+const TAGS: FacetSchema = FacetSchema("tags", "1-0-0", "TagsRunFacet");
+const TESTS: FacetSchema = FacetSchema("test", "1-0-2", "TestRunFacet");
 
 #[derive(Debug, Default)]
-pub(crate) struct Settings {
-    /// That of all jobs.
+pub(crate) struct LineageSettings {
+    /// The namespace of all jobs.
     pub namespace: String,
     /// The namespace, the job and the run that have started this process.
     pub parent: Option<(String, String, Uuid)>,
 }
 
-/// Those without fields are left out.
-fn facets<const N: usize>(facets: [(Facet, Option<Value>); N]) -> Map<String, Value> {
-    let facet = |(Facet(key, version, name), fields): (Facet, Option<Value>)| {
+/// Builds a facet map, omitting empty facets.
+fn facets<const N: usize>(facets: [(FacetSchema, Option<Value>); N]) -> Map<String, Value> {
+    let facet = |(FacetSchema(key, version, name), fields): (FacetSchema, Option<Value>)| {
         let Value::Object(mut fields) = fields? else {
             return None;
         };
@@ -78,20 +80,20 @@ fn timestamp(milliseconds: i64) -> String {
         .to_rfc3339_opts(SecondsFormat::Millis, true)
 }
 
-/// As a line of JSON. `cause` is `None` at the start.
+/// Encodes a run event as one line of JSON. `cause` is `None` for the `START` event.
 pub(crate) fn event(
-    settings: &Settings,
-    run: &Run,
-    cause: Option<Cause>,
+    settings: &LineageSettings,
+    run: &RunTelemetry,
+    cause: Option<EndCause>,
     time: SystemTime,
 ) -> Vec<u8> {
     let kind = match cause {
         None => "START",
-        Some(Cause::Success) => "COMPLETE",
-        Some(Cause::Cancelled | Cause::Skipped) => "ABORT",
+        Some(EndCause::Success) => "COMPLETE",
+        Some(EndCause::Cancelled | EndCause::Skipped) => "ABORT",
         Some(_) => "FAIL",
     };
-    let Scenario {
+    let ScenarioLabels {
         workspace,
         environment,
         name,
@@ -99,6 +101,7 @@ pub(crate) fn event(
     } = &run.scenario;
     let job_type =
         json!({ "processingType": "BATCH", "integration": "RUNI", "jobType": "SCENARIO" });
+
     let event = json!({
         "eventType": kind,
         "eventTime": timestamp(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64),
@@ -116,7 +119,11 @@ pub(crate) fn event(
     format!("{event}\n").into_bytes()
 }
 
-fn run_facets(settings: &Settings, run: &Run, cause: Option<Cause>) -> Map<String, Value> {
+fn run_facets(
+    settings: &LineageSettings,
+    run: &RunTelemetry,
+    cause: Option<EndCause>,
+) -> Map<String, Value> {
     let tags = run
         .attributes()
         .into_iter()
@@ -124,10 +131,11 @@ fn run_facets(settings: &Settings, run: &Run, cause: Option<Cause>) -> Map<Strin
     let error = |cause| json!({ "message": run.sentence(cause), "programmingLanguage": "Runi" });
     let nominal = |interval: Interval| json!({ "nominalStartTime": timestamp(interval.start() * 1000), "nominalEndTime": timestamp(interval.next().start() * 1000) });
     let parent = |(namespace, name, id): &(String, String, Uuid)| json!({ "run": { "runId": id.to_string() }, "job": { "namespace": namespace, "name": name } });
-    let test = |check: &Check| {
+    let test = |check: &CheckTelemetry| {
         let status = if check.holds { "pass" } else { "fail" };
         json!({ "name": check.title, "type": check.kind, "status": status, "severity": severity(check.only_warns()) })
     };
+
     facets([
         (ENGINE, Some(json!({ "name": "runi", "version": VERSION }))),
         (
@@ -139,7 +147,7 @@ fn run_facets(settings: &Settings, run: &Run, cause: Option<Cause>) -> Map<Strin
         ),
         (
             ERROR,
-            cause.filter(|cause| *cause != Cause::Success).map(error),
+            cause.filter(|cause| *cause != EndCause::Success).map(error),
         ),
         (NOMINAL_TIME, run.work.interval.parse().ok().map(nominal)),
         (PARENT, settings.parent.as_ref().map(parent)),
@@ -151,7 +159,7 @@ fn severity(only_warns: bool) -> &'static str {
     if only_warns { "warn" } else { "error" }
 }
 
-fn schema(dataset: &Dataset) -> Option<Value> {
+fn schema(dataset: &DatasetTelemetry) -> Option<Value> {
     listed(
         "fields",
         dataset
@@ -161,14 +169,14 @@ fn schema(dataset: &Dataset) -> Option<Value> {
     )
 }
 
-fn statistics(dataset: &Dataset) -> Option<Value> {
+fn statistics(dataset: &DatasetTelemetry) -> Option<Value> {
     dataset
         .rows
         .map(|rows| json!({ "rowCount": rows, "size": dataset.bytes }))
 }
 
-fn input(dataset: &Dataset) -> Value {
-    let assertion = |rule: &Rule| {
+fn input(dataset: &DatasetTelemetry) -> Value {
+    let assertion = |rule: &RuleTelemetry| {
         let (kind, subject) = rule.id.split_once(':').unwrap_or((&rule.id, ""));
         let column = dataset
             .columns
@@ -186,6 +194,7 @@ fn input(dataset: &Dataset) -> Value {
         ];
         fields.into_iter().chain(column).collect::<Value>()
     };
+
     let assertions = listed("assertions", dataset.rules.iter().map(assertion));
     json!({
         "namespace": dataset.namespace,
@@ -195,8 +204,8 @@ fn input(dataset: &Dataset) -> Value {
     })
 }
 
-fn output(dataset: &Dataset, inputs: &[Dataset]) -> Value {
-    let field = |column: &Column| {
+fn output(dataset: &DatasetTelemetry, inputs: &[DatasetTelemetry]) -> Value {
+    let field = |column: &ColumnTelemetry| {
         let from = column.from.as_ref()?.iter().filter_map(|(view, field, influence)| {
             let input = inputs.iter().find(|input| input.view == *view)?;
             let transformations = [transformation(column, *influence)];
@@ -217,7 +226,7 @@ fn output(dataset: &Dataset, inputs: &[Dataset]) -> Value {
     })
 }
 
-fn transformation(column: &Column, influence: Influence) -> Value {
+fn transformation(column: &ColumnTelemetry, influence: Influence) -> Value {
     let (kind, subtype) = match influence {
         Influence::Identity if !column.is_masked => ("DIRECT", "IDENTITY"),
         Influence::Identity | Influence::Transformation | Influence::Count => {

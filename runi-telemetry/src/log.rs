@@ -1,19 +1,20 @@
-//! The log records of a run. They are not what the run prints, because that can have values of rows.
+//! Structured log records for a run. Its console output is never exported, because it can contain
+//! row values.
 
 use crate::Attributes;
-use crate::run::{Attempt, Cause, Run};
+use crate::run::{AttemptTelemetry, EndCause, RunTelemetry};
 use crate::trace::stage_part;
 use std::time::SystemTime;
 
-/// The numbers are those of OpenTelemetry.
+/// The discriminants are OpenTelemetry severity numbers.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Level {
+pub(crate) enum LogSeverity {
     Info = 9,
     Warn = 13,
     Error = 17,
 }
 
-impl Level {
+impl LogSeverity {
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Info => "INFO",
@@ -23,20 +24,20 @@ impl Level {
     }
 }
 
-pub(crate) struct Record {
+pub(crate) struct RunLogRecord {
     pub time: SystemTime,
-    pub level: Level,
+    pub level: LogSeverity,
     pub message: String,
     pub attributes: Attributes,
     /// The ids of its trace and its span.
     pub span: Option<(u128, u64)>,
 }
 
-impl Record {
+impl RunLogRecord {
     pub(crate) fn of(
-        run: &Run,
+        run: &RunTelemetry,
         time: SystemTime,
-        level: Level,
+        level: LogSeverity,
         message: impl Into<String>,
     ) -> Self {
         Self {
@@ -54,46 +55,47 @@ impl Record {
     }
 }
 
-pub(crate) fn repeated(run: &Run, time: SystemTime) -> Record {
-    let record = Record::of(
+pub(crate) fn repeated(run: &RunTelemetry, time: SystemTime) -> RunLogRecord {
+    let record = RunLogRecord::of(
         run,
         time,
-        Level::Warn,
+        LogSeverity::Warn,
         "an attempt has ended early; the run will start again",
     );
     record.with(
         run.attempts
             .last()
-            .map(Attempt::attributes)
+            .map(AttemptTelemetry::attributes)
             .unwrap_or_default(),
     )
 }
 
-pub(crate) fn ended(run: &Run, cause: Cause, time: SystemTime) -> Vec<Record> {
+pub(crate) fn ended(run: &RunTelemetry, cause: EndCause, time: SystemTime) -> Vec<RunLogRecord> {
     let mut records = Vec::new();
     for stage in &run.work.stages {
         let level = if stage.quarantined > 0 {
-            Level::Warn
+            LogSeverity::Warn
         } else {
-            Level::Info
+            LogSeverity::Info
         };
         let message = format!(
             "the stage `{}` has passed {} rows and quarantined {}",
             stage.name, stage.passed, stage.quarantined
         );
         let span = Some((run.trace_id(), run.span_id(&stage_part(&stage.name))));
-        records.push(Record {
+        records.push(RunLogRecord {
             span,
-            ..Record::of(run, time, level, message).with(stage.attributes())
+            ..RunLogRecord::of(run, time, level, message).with(stage.attributes())
         });
     }
+
     for check in run.work.checks.iter().filter(|check| !check.holds) {
         let level = if check.only_warns() {
-            Level::Warn
+            LogSeverity::Warn
         } else {
-            Level::Error
+            LogSeverity::Error
         };
-        let record = Record::of(
+        let record = RunLogRecord::of(
             run,
             time,
             level,
@@ -101,11 +103,12 @@ pub(crate) fn ended(run: &Run, cause: Cause, time: SystemTime) -> Vec<Record> {
         );
         records.push(record.with(vec![("runi.check", check.kind.as_str().into())]));
     }
+
     let level = match cause {
-        Cause::Success => Level::Info,
-        Cause::Cancelled | Cause::Skipped => Level::Warn,
-        _ => Level::Error,
+        EndCause::Success => LogSeverity::Info,
+        EndCause::Cancelled | EndCause::Skipped => LogSeverity::Warn,
+        _ => LogSeverity::Error,
     };
-    records.push(Record::of(run, time, level, run.sentence(cause)).with(run.result(cause)));
+    records.push(RunLogRecord::of(run, time, level, run.sentence(cause)).with(run.result(cause)));
     records
 }

@@ -1,25 +1,27 @@
-//! The names of datasets, as <https://openlineage.io/docs/spec/naming> has them. Other programs use the same ones, so their lineage joins ours.
+//! Dataset names that follow the
+//! [OpenLineage conventions](https://openlineage.io/docs/spec/naming), so that lineage connects
+//! across tools.
 
 use runi_model::ir::{KAFKA, POSTGRES, TableName, scheme};
 use runi_model::path::normalized;
 use std::path::PathBuf;
 
-/// Where the paths of a scenario lead.
+/// Resolves a scenario's paths to dataset names.
 #[derive(Debug, Clone)]
-pub struct Places {
-    /// The absolute path at which relative ones start.
+pub struct DatasetNamer {
+    /// The absolute base directory of relative paths.
     pub root: PathBuf,
-    pub own: Option<OwnPlace>,
+    pub own: Option<EnvironmentOutputs>,
 }
 
 /// Where an environment with `outputs` writes.
 #[derive(Debug, Clone)]
-pub struct OwnPlace {
+pub struct EnvironmentOutputs {
     pub path: String,
     pub environment: String,
 }
 
-impl Places {
+impl DatasetNamer {
     /// Where a sink with this path writes.
     pub(crate) fn output(&self, path: &str) -> String {
         let Some(own) = &self.own else {
@@ -36,20 +38,21 @@ impl Places {
         }
     }
 
-    /// The namespace and the name of a [`place`].
-    pub(crate) fn name(&self, place: &str) -> (String, String) {
-        let Some((scheme, (_, rest))) = scheme(place).zip(place.split_once("://")) else {
+    /// The OpenLineage namespace and name of a [`dataset_location`].
+    pub(crate) fn name(&self, location: &str) -> (String, String) {
+        let Some((scheme, (_, rest))) = scheme(location).zip(location.split_once("://")) else {
             return (
                 "file".to_owned(),
-                normalized(&self.root.join(place))
+                normalized(&self.root.join(location))
                     .to_string_lossy()
                     .replace('\\', "/"),
             );
         };
+
         let (server, path) = rest.split_once('/').unwrap_or((rest, ""));
         match (
             scheme,
-            TableName::of_address(place).zip(path.split_once('/')),
+            TableName::of_address(location).zip(path.split_once('/')),
         ) {
             (POSTGRES | "mysql", Some((table, (database, _)))) => {
                 let has_port = server
@@ -83,13 +86,14 @@ impl Places {
     }
 }
 
-/// A path without secrets, and the same for all intervals. All files of a directory are the directory, so that its writers and readers agree.
-pub(crate) fn place(path: &str) -> String {
-    let mut place = path.to_owned();
+/// Strips credentials and interval placeholders from a path. A glob over a directory becomes the
+/// directory, so that writers and readers agree on the name.
+pub(crate) fn dataset_location(path: &str) -> String {
+    let mut location = path.to_owned();
     if let Some((scheme @ ("http" | "https"), rest)) = path.split_once("://") {
         let rest = rest.split(['?', '#']).next().unwrap_or_default();
         let server = rest.split('/').next().unwrap_or_default();
-        place = format!(
+        location = format!(
             "{scheme}://{}",
             server
                 .rfind('@')
@@ -97,24 +101,26 @@ pub(crate) fn place(path: &str) -> String {
                 .unwrap_or(rest)
         );
     }
-    while let Some((before, (_, after))) = place
+
+    while let Some((before, (_, after))) = location
         .split_once("${")
         .and_then(|(before, rest)| Some((before, rest.split_once('}')?)))
     {
-        place = format!("{before}*{after}");
+        location = format!("{before}*{after}");
     }
+
     let is_any = |name: &str| {
         name.split('.')
             .next()
             .is_some_and(|stem| !stem.is_empty() && stem.chars().all(|c| c == '*'))
     };
-    while let Some((directory, _)) = place
+    while let Some((directory, _)) = location
         .rsplit_once('/')
         .filter(|(_, name)| name.is_empty() || is_any(name))
     {
-        place = directory.to_owned();
+        location = directory.to_owned();
     }
-    place
+    location
 }
 
 #[cfg(test)]
@@ -123,10 +129,11 @@ mod tests {
 
     #[test]
     fn names_follow_the_conventions_and_have_no_secrets() {
-        let places = Places {
+        let namer = DatasetNamer {
             root: "/srv/data".into(),
             own: None,
         };
+
         for (path, namespace, name) in [
             ("out/../rows.csv", "file", "/srv/data/rows.csv"),
             ("in/**/*.csv.gz", "file", "/srv/data/in"),
@@ -162,7 +169,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                places.name(&place(path)),
+                namer.name(&dataset_location(path)),
                 (namespace.to_owned(), name.to_owned()),
                 "{path}"
             );

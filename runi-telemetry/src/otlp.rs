@@ -3,9 +3,9 @@
 //! Concatenated Protobuf messages merge, so the queue batches requests by appending their bytes.
 
 use crate::Attributes;
-use crate::log::Record;
-use crate::run::Run;
-use crate::trace::Span;
+use crate::log::RunLogRecord;
+use crate::run::RunTelemetry;
+use crate::trace::RunSpan;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
@@ -28,7 +28,11 @@ pub(crate) fn rejected(response: &[u8]) -> Option<i64> {
     Some(response.partial_success?.rejected_spans).filter(|items| *items > 0)
 }
 
-pub(crate) fn traces(service: &BTreeMap<String, String>, run: &Run, spans: Vec<Span>) -> Vec<u8> {
+pub(crate) fn traces(
+    service: &BTreeMap<String, String>,
+    run: &RunTelemetry,
+    spans: Vec<RunSpan>,
+) -> Vec<u8> {
     let scope_spans = vec![trace::ScopeSpans {
         scope: Some(scope()),
         spans: spans.into_iter().map(|item| span(run, item)).collect(),
@@ -42,7 +46,7 @@ pub(crate) fn traces(service: &BTreeMap<String, String>, run: &Run, spans: Vec<S
     ExportTraceServiceRequest { resource_spans }.encode_to_vec()
 }
 
-pub(crate) fn logs(service: &BTreeMap<String, String>, records: &[Record]) -> Vec<u8> {
+pub(crate) fn logs(service: &BTreeMap<String, String>, records: &[RunLogRecord]) -> Vec<u8> {
     let scope_logs = vec![logs::ScopeLogs {
         scope: Some(scope()),
         log_records: records.iter().map(log_record).collect(),
@@ -56,7 +60,7 @@ pub(crate) fn logs(service: &BTreeMap<String, String>, records: &[Record]) -> Ve
     ExportLogsServiceRequest { resource_logs }.encode_to_vec()
 }
 
-fn span(run: &Run, span: Span) -> trace::Span {
+fn span(run: &RunTelemetry, span: RunSpan) -> trace::Span {
     let event = |(time, name)| trace::span::Event {
         time_unix_nano: nanoseconds(time),
         name,
@@ -82,7 +86,7 @@ fn span(run: &Run, span: Span) -> trace::Span {
     }
 }
 
-fn log_record(record: &Record) -> logs::LogRecord {
+fn log_record(record: &RunLogRecord) -> logs::LogRecord {
     let (trace_id, span_id) = record.span.unzip();
     logs::LogRecord {
         time_unix_nano: nanoseconds(record.time),

@@ -1,28 +1,29 @@
-//! Lets nobody wait for a receiver: each has a thread and a queue of limited size. What does not fit is dropped, and counted.
+//! A bounded queue and a worker thread for each receiver, so that runs never block on telemetry.
+//! Overflow is dropped and counted.
 
-use crate::settings::Signal;
-use crate::transport::{Message, Transport};
+use crate::settings::TelemetrySignal;
+use crate::transport::{ExportMessage, ExportTransport};
 use runi_http::RetryPolicy;
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How much waits for a receiver, in bytes.
+/// The capacity of a queue, in bytes.
 const MAX_WAITING: usize = 16 << 20;
-/// A request gets no further message above this size, in bytes.
+/// Batching stops once a request reaches this many bytes.
 const FULL_REQUEST: usize = 1 << 20;
 const RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_secs(1)).max_attempts(6);
-/// When the process is about to end, a pause takes at most this part of the remaining time. So all tries fit into it.
-const PART_OF_REST: u32 = 8;
+/// At shutdown, a delay is at most the remaining time divided by this, so that all retries fit.
+const SHUTDOWN_DELAY_DIVISOR: u32 = 8;
 
-/// What a receiver has got.
+/// Delivery statistics for one receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Delivery {
+pub struct DeliveryStats {
     /// Such as `traces`.
     pub signal: &'static str,
-    /// Without passwords.
+    /// The endpoint, without credentials.
     pub receiver: String,
-    /// The number of messages. One has all that is said about the start or the end of a run.
+    /// The number of delivered messages. A message covers the start or the end of one run.
     pub sent: u64,
     pub dropped: u64,
     /// Why the last one was dropped.
@@ -30,28 +31,28 @@ pub struct Delivery {
 }
 
 #[derive(Default)]
-struct State {
-    waiting: VecDeque<Message>,
+struct QueueState {
+    waiting: VecDeque<ExportMessage>,
     /// The size of `waiting`.
     bytes: usize,
-    /// How many messages the thread has taken.
+    /// The number of messages in flight.
     sending: u64,
-    /// When the process ends, as soon as this is known.
+    /// The shutdown deadline, once it is known.
     end: Option<Instant>,
-    delivery: Delivery,
+    delivery: DeliveryStats,
 }
 
-impl State {
+impl QueueState {
     fn lose(&mut self, messages: u64, reason: impl Into<String>) {
         self.delivery.dropped += messages;
         self.delivery.reason = reason.into();
     }
 
     /// The next request.
-    fn take(&mut self, joins: bool) -> Option<Message> {
+    fn take(&mut self, can_batch: bool) -> Option<ExportMessage> {
         let mut request = self.waiting.pop_front()?;
         self.sending = 1;
-        while joins
+        while can_batch
             && request.body.len() < FULL_REQUEST
             && let Some(next) = self.waiting.pop_front()
         {
@@ -64,72 +65,76 @@ impl State {
 }
 
 #[derive(Clone)]
-pub(crate) struct Queue(Arc<(Mutex<State>, Condvar)>);
+pub(crate) struct ExportQueue {
+    state: Arc<Mutex<QueueState>>,
+    changed: Arc<Condvar>,
+}
 
-impl std::fmt::Debug for Queue {
+impl std::fmt::Debug for ExportQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.delivery().fmt(f)
     }
 }
 
-impl Queue {
-    pub(crate) fn start(signal: Signal, transport: Transport) -> Self {
-        let delivery = Delivery {
+impl ExportQueue {
+    pub(crate) fn start(signal: TelemetrySignal, transport: ExportTransport) -> Self {
+        let delivery = DeliveryStats {
             signal: signal.as_str(),
             receiver: transport.to_string(),
-            ..Delivery::default()
+            ..DeliveryStats::default()
         };
-        let queue = Self(Arc::new((
-            Mutex::new(State {
+        let queue = Self {
+            state: Arc::new(Mutex::new(QueueState {
                 delivery,
-                ..State::default()
-            }),
-            Condvar::new(),
-        )));
-        let own = queue.clone();
-        let joins = matches!(signal, Signal::Traces | Signal::Logs);
+                ..QueueState::default()
+            })),
+            changed: Arc::default(),
+        };
+        let worker = queue.clone();
+        let can_batch = matches!(signal, TelemetrySignal::Traces | TelemetrySignal::Logs);
         // Without the thread, all messages are dropped sooner or later, and this is reported.
         let _ = std::thread::Builder::new()
             .name("telemetry".to_owned())
-            .spawn(move || own.work(&transport, joins));
+            .spawn(move || worker.work(&transport, can_batch));
         queue
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        runi_model::lock(&self.0.0)
+    fn state(&self) -> MutexGuard<'_, QueueState> {
+        runi_model::lock(&self.state)
     }
 
     fn wait_while(
         &self,
         limit: Duration,
-        holds: impl FnMut(&mut State) -> bool,
-    ) -> MutexGuard<'_, State> {
-        self.0
-            .1
+        holds: impl FnMut(&mut QueueState) -> bool,
+    ) -> MutexGuard<'_, QueueState> {
+        self.changed
             .wait_timeout_while(self.state(), limit, holds)
             .unwrap_or_else(PoisonError::into_inner)
             .0
     }
 
-    pub(crate) fn push(&self, message: Message) {
+    pub(crate) fn push(&self, message: ExportMessage) {
         let mut state = self.state();
         if state.bytes + message.body.len() > MAX_WAITING {
             return state.lose(1, "too much waits for the receiver");
         }
         state.bytes += message.body.len();
         state.waiting.push_back(message);
-        self.0.1.notify_all();
+        self.changed.notify_all();
     }
 
     /// Works until the process ends.
-    fn work(&self, transport: &Transport, joins: bool) {
+    fn work(&self, transport: &ExportTransport, can_batch: bool) {
         transport.prepare();
         loop {
             let state = self
-                .0
-                .1
+                .changed
                 .wait_while(self.state(), |state| state.waiting.is_empty());
-            let Some(request) = state.unwrap_or_else(PoisonError::into_inner).take(joins) else {
+            let Some(request) = state
+                .unwrap_or_else(PoisonError::into_inner)
+                .take(can_batch)
+            else {
                 continue;
             };
 
@@ -142,7 +147,7 @@ impl Queue {
                 Ok(()) => state.delivery.sent += messages,
                 Err(error) => state.lose(messages, error.to_string()),
             }
-            self.0.1.notify_all();
+            self.changed.notify_all();
         }
     }
 
@@ -150,16 +155,16 @@ impl Queue {
         let end = self.state().end;
         match end {
             Some(end) => std::thread::sleep(
-                usual.min(end.saturating_duration_since(Instant::now()) / PART_OF_REST),
+                usual.min(end.saturating_duration_since(Instant::now()) / SHUTDOWN_DELAY_DIVISOR),
             ),
             None => drop(self.wait_while(usual, |state| state.end.is_none())),
         }
     }
 
-    /// Shortens the pauses, so that the last messages get their tries before `end`.
-    pub(crate) fn hurry(&self, end: Instant) {
+    /// Shortens the backoff, so that the last messages are retried before `end`.
+    pub(crate) fn set_deadline(&self, end: Instant) {
         self.state().end = Some(end);
-        self.0.1.notify_all();
+        self.changed.notify_all();
     }
 
     /// Waits until everything is sent, but not beyond `end`.
@@ -176,7 +181,7 @@ impl Queue {
         }
     }
 
-    pub(crate) fn delivery(&self) -> Delivery {
+    pub(crate) fn delivery(&self) -> DeliveryStats {
         self.state().delivery.clone()
     }
 }
@@ -189,12 +194,12 @@ mod tests {
     #[test]
     fn what_does_not_fit_is_dropped_and_counted() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        let queue = Queue::start(
-            Signal::Fluent,
-            Transport::Fluent(silent.local_addr().unwrap().to_string()),
+        let queue = ExportQueue::start(
+            TelemetrySignal::Fluent,
+            ExportTransport::Fluent(silent.local_addr().unwrap().to_string()),
         );
         for _ in 0..40 {
-            queue.push(Message {
+            queue.push(ExportMessage {
                 key: "never".to_owned(),
                 body: vec![0; 1 << 20],
             });

@@ -1,8 +1,8 @@
-//! A run, its attempts, and why they have ended.
+//! A run, its attempts, and why they ended.
 
 use crate::Attributes;
 use crate::trace::TraceParent;
-use crate::work::Work;
+use crate::work::WorkSummary;
 use runi_model::diagnostics::{self, run::OUT_OF_MEMORY, run::TIMED_OUT};
 use runi_model::record::{RunRecord, RunStatus};
 use serde::{Deserialize, Serialize};
@@ -10,48 +10,51 @@ use serde_json::Value;
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
+/// Identifies a deployed scenario. Its fields become metric labels.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Scenario {
+pub struct ScenarioLabels {
     pub herd: String,
     pub workspace: String,
     pub environment: String,
     pub name: String,
 }
 
+/// Everything that is exported about a run.
 #[derive(Debug, Clone)]
-pub struct Run {
+pub struct RunTelemetry {
     pub id: Uuid,
-    pub scenario: Scenario,
-    /// When somebody has asked for it.
+    pub scenario: ScenarioLabels,
+    /// When the run was requested.
     pub created: SystemTime,
-    /// The span of whoever has asked for it.
+    /// The caller's span.
     pub parent: Option<TraceParent>,
-    /// What the scheduler has decided.
+    /// The scheduler's decisions, with their times.
     pub decisions: Vec<(SystemTime, String)>,
-    /// Those that have ended, oldest first.
-    pub attempts: Vec<Attempt>,
-    /// That of the last attempt. It is empty if nobody has reported it.
-    pub work: Work,
+    /// Finished attempts, oldest first.
+    pub attempts: Vec<AttemptTelemetry>,
+    /// What the last attempt did. Empty if it was not reported.
+    pub work: WorkSummary,
 }
 
+/// One finished attempt of a run.
 #[derive(Debug, Clone)]
-pub struct Attempt {
+pub struct AttemptTelemetry {
     /// Empty without a cluster.
     pub agent: String,
     pub started: SystemTime,
     pub duration: Duration,
-    pub cause: Cause,
-    /// Empty if nobody has measured them.
-    pub slices: Vec<Slice>,
+    pub cause: EndCause,
+    /// Empty if resource usage was not measured.
+    pub slices: Vec<SliceTelemetry>,
 }
 
-/// What a process has used. Amounts that the system does not tell are 0.
+/// The resource usage of one process. Values that the system does not report are 0.
 #[derive(Debug, Clone, Default)]
-pub struct Slice {
+pub struct SliceTelemetry {
     /// Empty for the process of the run itself.
     pub step: String,
     pub cpu_ms: u64,
-    /// How long it had to wait because of its limit for cores.
+    /// Time spent throttled by the CPU limit.
     pub throttled_ms: u64,
     /// In bytes.
     pub peak_memory: u64,
@@ -59,7 +62,7 @@ pub struct Slice {
 
 /// Why a run or an attempt has ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Cause {
+pub enum EndCause {
     Success,
     /// A threshold or an assertion does not hold.
     Check,
@@ -70,13 +73,13 @@ pub enum Cause {
     Timeout,
     Signal,
     Cancelled,
-    /// Its agent has not reported the end.
+    /// The agent never reported a result.
     Lost,
-    /// The run has never started, such as after the failure of one whose output it reads.
+    /// The run never started, for example because an upstream run failed.
     Skipped,
 }
 
-impl Cause {
+impl EndCause {
     pub(crate) const OF_ATTEMPTS: [Self; 9] = [
         Self::Success,
         Self::Check,
@@ -89,7 +92,7 @@ impl Cause {
         Self::Lost,
     ];
 
-    /// Reads [`Self::as_str`] of an attempt. Unknown words are errors.
+    /// Parses [`Self::as_str`] for an attempt. Unknown names become [`Self::Error`].
     #[must_use]
     pub fn named(word: &str) -> Self {
         Self::OF_ATTEMPTS
@@ -148,23 +151,24 @@ impl Cause {
     }
 }
 
-impl Run {
-    /// How it has ended. The message of an error can have values of rows, so this has only its code.
-    pub(crate) fn sentence(&self, cause: Cause) -> String {
+impl RunTelemetry {
+    /// Describes the outcome. It has only the error code, because an error message can contain row
+    /// values.
+    pub(crate) fn sentence(&self, cause: EndCause) -> String {
         let sentence = cause.texts().1;
         let failed = self.work.checks.iter().find(|check| check.fails_run());
         match (diagnostics::find(&self.work.error), failed) {
-            (Some(code), _) if cause == Cause::Error => {
+            (Some(code), _) if cause == EndCause::Error => {
                 format!("{sentence}: {} ({})", code.id, code.name)
             }
-            (_, Some(check)) if cause == Cause::Check => format!("{sentence}: {}", check.title),
+            (_, Some(check)) if cause == EndCause::Check => format!("{sentence}: {}", check.title),
             _ => sentence.to_owned(),
         }
     }
 
-    /// What all of its spans and log records have.
+    /// The attributes shared by all spans and log records of the run.
     pub(crate) fn attributes(&self) -> Attributes {
-        let Scenario {
+        let ScenarioLabels {
             herd,
             workspace,
             environment,
@@ -187,8 +191,8 @@ impl Run {
             .collect()
     }
 
-    /// Why it has ended, and what it has done.
-    pub(crate) fn result(&self, cause: Cause) -> Attributes {
+    /// The attributes that describe the outcome.
+    pub(crate) fn result(&self, cause: EndCause) -> Attributes {
         let mut result = vec![
             ("runi.state", cause.state().into()),
             ("runi.cause", cause.as_str().into()),
@@ -207,7 +211,7 @@ impl Run {
     }
 }
 
-impl Attempt {
+impl AttemptTelemetry {
     pub(crate) fn ended(&self) -> SystemTime {
         self.started
             .checked_add(self.duration)
@@ -224,11 +228,12 @@ impl Attempt {
     }
 }
 
-/// The CPU time of a process and of the children that it has waited for, in milliseconds. Only Linux tells it.
+/// The CPU time of a process and its reaped children, in milliseconds. Linux only.
 #[must_use]
 pub fn process_cpu(process: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name of the program can contain anything. The times are the fields 14 to 17, in hundredths of a second.
+    // The command name can contain any character. Fields 14 to 17 are the times, in hundredths of a
+    // second.
     let times = text.rsplit_once(')')?.1.split_whitespace().skip(11).take(4);
     times
         .map(|ticks| Some(ticks.parse::<u64>().ok()? * 10))

@@ -1,7 +1,9 @@
-//! The environment variables that name receivers. Those of OpenTelemetry and OpenLineage mean the same as in their own libraries.
+//! Configuration from environment variables. `OTEL_*` follows the
+//! [OpenTelemetry specification](https://opentelemetry.io/docs/specs/otel/protocol/exporter/), and
+//! `OPENLINEAGE_*` follows the OpenLineage clients.
 
 use crate::trace::TraceParent;
-use crate::transport::{Http, TIMEOUT, Transport};
+use crate::transport::{ExportTransport, HttpEndpoint, TIMEOUT};
 use crate::{lineage, metrics};
 use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
@@ -13,12 +15,12 @@ use ureq::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use url::Url;
 
-/// How long a process waits for its receivers when it ends, in seconds.
+/// The default flush timeout at exit, in seconds.
 const WAIT: u16 = 2;
 
-/// What a receiver gets.
+/// A kind of telemetry. Each has at most one receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Signal {
+pub(crate) enum TelemetrySignal {
     Traces,
     Logs,
     Fluent,
@@ -26,7 +28,7 @@ pub(crate) enum Signal {
     Metrics,
 }
 
-impl Signal {
+impl TelemetrySignal {
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Traces => "traces",
@@ -38,38 +40,40 @@ impl Signal {
     }
 }
 
+/// Where telemetry is sent. The default has no receivers.
 #[derive(Debug, Default)]
-pub struct Settings {
-    /// The variables that are wrong. They must not stop a run, so they only count as missing. Their values can be secret, and are not shown.
+pub struct TelemetrySettings {
+    /// Warnings about invalid variables, which are treated as unset. Their values may be secret and
+    /// are omitted.
     pub problems: Vec<String>,
-    /// The span that has started this process.
+    /// The parent span, from `TRACEPARENT`.
     pub parent: Option<TraceParent>,
-    /// The file for the textfile collector of Prometheus.
+    /// The output file for the Prometheus textfile collector.
     pub metrics_file: Option<PathBuf>,
-    pub(crate) receivers: BTreeMap<Signal, Transport>,
-    /// What OpenTelemetry says about this process.
+    pub(crate) receivers: BTreeMap<TelemetrySignal, ExportTransport>,
+    /// The OpenTelemetry resource attributes.
     pub(crate) resource: BTreeMap<String, String>,
-    pub(crate) lineage: lineage::Settings,
+    pub(crate) lineage: lineage::LineageSettings,
     pub(crate) wait: Duration,
 }
 
-impl Settings {
+impl TelemetrySettings {
     #[must_use]
     pub fn from_environment() -> Self {
         Self::read(&|name| std::env::var(name).ok())
     }
 
     fn read(variables: &dyn Fn(&str) -> Option<String>) -> Self {
-        let mut reader = Reader {
+        let mut reader = EnvReader {
             variables,
             problems: Vec::new(),
         };
         let receivers = [
-            (Signal::Traces, reader.otlp("TRACES")),
-            (Signal::Logs, reader.otlp("LOGS")),
-            (Signal::Fluent, reader.fluent()),
-            (Signal::Lineage, reader.lineage()),
-            (Signal::Metrics, reader.pushgateway()),
+            (TelemetrySignal::Traces, reader.otlp("TRACES")),
+            (TelemetrySignal::Logs, reader.otlp("LOGS")),
+            (TelemetrySignal::Fluent, reader.fluent()),
+            (TelemetrySignal::Lineage, reader.lineage()),
+            (TelemetrySignal::Metrics, reader.pushgateway()),
         ];
         let parent = reader.parsed(
             &["OPENLINEAGE_PARENT_ID"],
@@ -80,6 +84,7 @@ impl Settings {
                 Some((parts.next()?.to_owned(), job, run))
             },
         );
+
         let mut settings = Self {
             parent: reader.parsed(&["TRACEPARENT"], "a header of W3C Trace Context", from_text),
             metrics_file: reader.text("RUNI_METRICS_FILE").map(PathBuf::from),
@@ -88,7 +93,7 @@ impl Settings {
                 .filter_map(|(signal, transport)| Some((signal, transport?)))
                 .collect(),
             resource: reader.resource(),
-            lineage: lineage::Settings {
+            lineage: lineage::LineageSettings {
                 namespace: reader
                     .text("OPENLINEAGE_NAMESPACE")
                     .unwrap_or_else(|| "runi".to_owned()),
@@ -102,15 +107,16 @@ impl Settings {
             ),
             problems: reader.problems,
         };
+
         settings.problems.sort();
         settings.problems.dedup();
         settings
     }
 
-    /// Whether somebody wants the metrics of a process that nobody can scrape.
+    /// Whether metrics should be pushed or written to a file.
     #[must_use]
     pub fn wants_metrics(&self) -> bool {
-        self.metrics_file.is_some() || self.receivers.contains_key(&Signal::Metrics)
+        self.metrics_file.is_some() || self.receivers.contains_key(&TelemetrySignal::Metrics)
     }
 }
 
@@ -152,9 +158,9 @@ fn http(
     content: &'static str,
     mut headers: HeaderMap,
     timeout: Duration,
-) -> Transport {
+) -> ExportTransport {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content));
-    Transport::Http(Box::new(Http {
+    ExportTransport::Http(Box::new(HttpEndpoint {
         method,
         url,
         headers,
@@ -163,13 +169,13 @@ fn http(
     }))
 }
 
-struct Reader<'a> {
+struct EnvReader<'a> {
     variables: &'a dyn Fn(&str) -> Option<String>,
     problems: Vec<String>,
 }
 
-impl Reader<'_> {
-    /// An empty variable is the same as none.
+impl EnvReader<'_> {
+    /// An empty variable counts as unset.
     fn text(&self, name: &str) -> Option<String> {
         (self.variables)(name)
             .map(|text| text.trim().to_owned())
@@ -208,12 +214,13 @@ impl Reader<'_> {
         })
     }
 
-    fn otlp(&mut self, signal: &str) -> Option<Transport> {
+    fn otlp(&mut self, signal: &str) -> Option<ExportTransport> {
         if self.is("OTEL_SDK_DISABLED", "true")
             || self.is(&format!("OTEL_{signal}_EXPORTER"), "none")
         {
             return None;
         }
+
         let names = |option: &str| {
             [
                 format!("OTEL_EXPORTER_OTLP_{signal}_{option}"),
@@ -228,12 +235,14 @@ impl Reader<'_> {
                 &format!("v1/{}", signal.to_lowercase()),
             ),
         };
+
         let [own, common] = names("PROTOCOL");
         self.parsed(
             &[&own, &common],
             "`http/protobuf`, which collectors accept at the port 4318",
             |text| (text == "http/protobuf").then_some(()),
         );
+
         let [own, common] = names("HEADERS");
         let headers = self.parsed(
             &[&own, &common],
@@ -251,6 +260,7 @@ impl Reader<'_> {
                     .collect::<Option<HeaderMap>>()
             },
         );
+
         let [own, common] = names("TIMEOUT");
         let timeout = self
             .parsed(
@@ -260,6 +270,7 @@ impl Reader<'_> {
             )
             .filter(|timeout| *timeout > 0);
         let timeout = timeout.map_or(TIMEOUT, |timeout| Duration::from_millis(timeout.into()));
+
         Some(http(
             Method::POST,
             url,
@@ -291,32 +302,36 @@ impl Reader<'_> {
             .collect()
     }
 
-    fn fluent(&mut self) -> Option<Transport> {
+    fn fluent(&mut self) -> Option<ExportTransport> {
         self.parsed(
             &["RUNI_FLUENT_ADDRESS"],
             "a host with a port, such as `localhost:24224`",
             |text| {
                 let (host, port) = text.rsplit_once(':')?;
                 (port.parse::<u16>().is_ok() && !host.is_empty() && !host.contains(['/', '@']))
-                    .then(|| Transport::Fluent(text.to_owned()))
+                    .then(|| ExportTransport::Fluent(text.to_owned()))
             },
         )
     }
 
-    fn lineage(&mut self) -> Option<Transport> {
+    fn lineage(&mut self) -> Option<ExportTransport> {
         const KIND: &str = "OPENLINEAGE__TRANSPORT__TYPE";
         const PATH: &str = "OPENLINEAGE__TRANSPORT__LOG_FILE_PATH";
+
         if self.is("OPENLINEAGE_DISABLED", "true") {
             return None;
         }
         if self.is(KIND, "file") {
-            let file = self.text(PATH).map(|path| Transport::File(path.into()));
+            let file = self
+                .text(PATH)
+                .map(|path| ExportTransport::File(path.into()));
             self.problems.extend(
                 file.is_none()
                     .then(|| format!("`{KIND}` is ignored, because `{PATH}` names no file")),
             );
             return file;
         }
+
         self.parsed(&[KIND], "`http` or `file`", |kind| {
             kind.eq_ignore_ascii_case("http").then_some(())
         });
@@ -324,6 +339,7 @@ impl Reader<'_> {
         let path = self
             .text("OPENLINEAGE__TRANSPORT__ENDPOINT")
             .or_else(|| self.text("OPENLINEAGE_ENDPOINT"));
+
         let names = [
             "OPENLINEAGE__TRANSPORT__AUTH__APIKEY",
             "OPENLINEAGE__TRANSPORT__AUTH__API_KEY",
@@ -333,6 +349,7 @@ impl Reader<'_> {
             HeaderValue::from_str(&format!("Bearer {key}")).ok()
         });
         let headers = key.map(|key| (AUTHORIZATION, key)).into_iter().collect();
+
         Some(http(
             Method::POST,
             below(url, path.as_deref().unwrap_or("api/v1/lineage")),
@@ -342,7 +359,7 @@ impl Reader<'_> {
         ))
     }
 
-    fn pushgateway(&mut self) -> Option<Transport> {
+    fn pushgateway(&mut self) -> Option<ExportTransport> {
         let url = below(self.url(&["RUNI_PUSHGATEWAY_URL"])?, "metrics/job/runi");
         Some(http(
             Method::PUT,
@@ -358,8 +375,8 @@ impl Reader<'_> {
 mod tests {
     use super::*;
 
-    fn read(variables: &[(&str, &str)]) -> Settings {
-        Settings::read(&|name| {
+    fn read(variables: &[(&str, &str)]) -> TelemetrySettings {
+        TelemetrySettings::read(&|name| {
             variables
                 .iter()
                 .find(|(known, _)| *known == name)
@@ -393,6 +410,7 @@ mod tests {
             receivers(&[common, ("OTEL_TRACES_EXPORTER", "none")]),
             ["https://a:1/otlp/v1/logs"]
         );
+
         assert_eq!(
             receivers(&[("OPENLINEAGE_URL", "http://a")]),
             ["http://a/api/v1/lineage"]
@@ -404,6 +422,7 @@ mod tests {
             ])
             .is_empty()
         );
+
         let named = read(&[
             ("OTEL_RESOURCE_ATTRIBUTES", "service.name=a, team=b%20c"),
             ("OTEL_SERVICE_NAME", "d"),

@@ -1,8 +1,8 @@
-//! The metrics of a scenario. They are stored, so that counters go on after a restart.
+//! A scenario's metrics. They are persisted, so that counters survive a restart.
 
 use crate::metrics::{Metric, Metrics};
-use crate::run::{Attempt, Cause, Scenario};
-use crate::work::{Backlog, Work};
+use crate::run::{AttemptTelemetry, EndCause, ScenarioLabels};
+use crate::work::{StreamTelemetry, WorkSummary};
 use runi_model::record::StreamRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -75,12 +75,13 @@ const WATERMARK: Metric = Metric(
     "The event time up to which a stream is complete, in whole minutes.",
 );
 
-/// How many stages and slices of a scenario have series.
+/// Limits cardinality: the number of stages and slices per scenario that get series.
 const MAX_PARTS: usize = 200;
 
+/// The cumulative counters and latest gauges of one scenario.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Totals {
+pub struct ScenarioTotals {
     domain: String,
     /// By state.
     runs: BTreeMap<String, f64>,
@@ -91,7 +92,7 @@ pub struct Totals {
     written: f64,
     has_failed: bool,
     last_seconds: f64,
-    /// In seconds since 1970.
+    /// A Unix timestamp in seconds.
     last_success: Option<u64>,
     /// By kind.
     failed_checks: BTreeMap<String, f64>,
@@ -99,7 +100,7 @@ pub struct Totals {
     /// By step.
     slices: BTreeMap<String, SliceTotals>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    stream: Option<Backlog>,
+    stream: Option<StreamTelemetry>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -111,7 +112,7 @@ struct StageTotals {
     quarantined: f64,
     filtered: f64,
     busy: f64,
-    /// A share of the rows.
+    /// A ratio between 0 and 1.
     last_quarantined: f64,
 }
 
@@ -129,15 +130,15 @@ fn seconds(milliseconds: u64) -> f64 {
     milliseconds as f64 / 1000.0
 }
 
-impl Totals {
-    /// That of the last attempt. Empty if it has none.
+impl ScenarioTotals {
+    /// The domain of the last attempt, or an empty string.
     #[must_use]
     pub fn domain(&self) -> &str {
         &self.domain
     }
 
-    /// Stages and slices that the scenario does not have any more are forgotten.
-    pub fn add_attempt(&mut self, attempt: &Attempt, work: &Work) {
+    /// Adds a finished attempt, and drops the stages and slices that no longer exist.
+    pub fn add_attempt(&mut self, attempt: &AttemptTelemetry, work: &WorkSummary) {
         *self
             .attempts
             .entry(attempt.cause.as_str().to_owned())
@@ -146,14 +147,15 @@ impl Totals {
         self.seconds += self.last_seconds;
         self.read += work.bytes_read() as f64;
         self.written += work.bytes_written() as f64;
-        // A quiet stream has no batch, and so no stages.
-        if attempt.cause == Cause::Success && !work.stages.is_empty() {
+
+        // An idle stream has no batch, and therefore no stages.
+        if attempt.cause == EndCause::Success && !work.stages.is_empty() {
             self.stream = work.stream;
         }
         if !work.inputs.is_empty() {
             self.domain.clone_from(&work.domain);
         }
-        if !work.checks.is_empty() || attempt.cause == Cause::Success {
+        if !work.checks.is_empty() || attempt.cause == EndCause::Success {
             let failed = |kind: &str| {
                 work.checks
                     .iter()
@@ -164,6 +166,7 @@ impl Totals {
                 .map(|kind| (kind.to_owned(), failed(kind)))
                 .into();
         }
+
         if !work.stages.is_empty() {
             let before = std::mem::take(&mut self.stages);
             for stage in work.stages.iter().take(MAX_PARTS) {
@@ -180,6 +183,7 @@ impl Totals {
                 totals.last_quarantined = stage.quarantined as f64 / stage.rows_in.max(1) as f64;
             }
         }
+
         if !attempt.slices.is_empty() {
             let before = std::mem::take(&mut self.slices);
             for slice in attempt.slices.iter().take(MAX_PARTS) {
@@ -194,17 +198,17 @@ impl Totals {
         }
     }
 
-    /// Takes note of a stream that follows its sources. Its counters grow when its run ends.
+    /// Records the progress of a running stream. Its counters only increase when the run ends.
     pub fn add_progress(&mut self, domain: &str, stream: &StreamRecord) {
         domain.clone_into(&mut self.domain);
-        (self.stream, self.has_failed) = (Some(Backlog::of(stream)), false);
+        (self.stream, self.has_failed) = (Some(StreamTelemetry::of(stream)), false);
         self.last_success = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
     }
 
-    pub fn add_run(&mut self, cause: Cause, ended: SystemTime) {
+    pub fn add_run(&mut self, cause: EndCause, ended: SystemTime) {
         *self.runs.entry(cause.state().to_owned()).or_default() += 1.0;
         self.has_failed |= cause.is_failure();
-        if cause == Cause::Success {
+        if cause == EndCause::Success {
             self.has_failed = false;
             self.last_success = ended
                 .duration_since(UNIX_EPOCH)
@@ -213,9 +217,10 @@ impl Totals {
         }
     }
 
-    /// Adds its series. Each state and cause has one from the first attempt on, because Prometheus sees no increase in a new series.
-    pub fn describe(&self, scenario: &Scenario, metrics: &mut Metrics) {
-        let Scenario {
+    /// Adds the scenario's series. Every state and cause starts at zero, because Prometheus cannot
+    /// detect an increase in a new series.
+    pub fn describe(&self, scenario: &ScenarioLabels, metrics: &mut Metrics) {
+        let ScenarioLabels {
             herd,
             workspace,
             environment,
@@ -235,22 +240,24 @@ impl Totals {
         let count = |counts: &BTreeMap<String, f64>, key: &str| {
             counts.get(key).copied().unwrap_or_default()
         };
+
         for state in [
-            Cause::Success,
-            Cause::Error,
-            Cause::Cancelled,
-            Cause::Skipped,
+            EndCause::Success,
+            EndCause::Error,
+            EndCause::Cancelled,
+            EndCause::Skipped,
         ]
-        .map(Cause::state)
+        .map(EndCause::state)
         {
             add(RUNS, &[("state", state)], count(&self.runs, state));
         }
-        for cause in Cause::OF_ATTEMPTS.map(Cause::as_str) {
+        for cause in EndCause::OF_ATTEMPTS.map(EndCause::as_str) {
             add(ATTEMPTS, &[("cause", cause)], count(&self.attempts, cause));
         }
         for kind in CHECK_KINDS {
             add(CHECKS, &[("kind", kind)], count(&self.failed_checks, kind));
         }
+
         add(SECONDS, &[], self.seconds);
         add(READ, &[], self.read);
         add(WRITTEN, &[], self.written);
@@ -259,7 +266,8 @@ impl Totals {
         if let Some(time) = self.last_success {
             add(SUCCESS, &[], time as f64);
         }
-        if let Some(Backlog {
+
+        if let Some(StreamTelemetry {
             lag,
             retained,
             held,
@@ -270,13 +278,14 @@ impl Totals {
             for (metric, value) in [(LAG, lag), (HELD, held), (LATE, late)] {
                 add(metric, &[], value as f64);
             }
-            retained
-                .into_iter()
-                .for_each(|bytes| add(RETAINED, &[], bytes as f64));
-            watermark
-                .into_iter()
-                .for_each(|minutes| add(WATERMARK, &[], minutes as f64 * 60.0));
+            if let Some(bytes) = retained {
+                add(RETAINED, &[], bytes as f64);
+            }
+            if let Some(minutes) = watermark {
+                add(WATERMARK, &[], minutes as f64 * 60.0);
+            }
         }
+
         for (name, stage) in &self.stages {
             let (name, contract) = (
                 ("stage", name.as_str()),
@@ -293,6 +302,7 @@ impl Totals {
                 add(ROWS, &[name, contract, ("outcome", outcome)], rows);
             }
         }
+
         for (step, slice) in &self.slices {
             for (metric, value) in [
                 (CPU, slice.cpu),

@@ -1,4 +1,5 @@
-//! The spans of a run. They are made after its end, because a slice cannot reach a receiver.
+//! The spans of a run. They are built after it ends, because a sandboxed slice cannot reach a
+//! receiver.
 //!
 //! ```text
 //! run SCENARIO
@@ -9,11 +10,12 @@
 //! ```
 
 use crate::Attributes;
-use crate::run::{Attempt, Cause, Run};
+use crate::run::{AttemptTelemetry, EndCause, RunTelemetry};
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
-/// A span of another program, as the header `traceparent` of W3C Trace Context names it.
+/// A remote parent span, from a
+/// [`traceparent`](https://www.w3.org/TR/trace-context/#traceparent-header) header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceParent {
     trace: u128,
@@ -22,7 +24,7 @@ pub struct TraceParent {
 }
 
 impl TraceParent {
-    /// Whether the other program records this trace.
+    /// Whether the caller samples this trace.
     pub(crate) fn is_sampled(self) -> bool {
         self.flags & 1 == 1
     }
@@ -42,6 +44,7 @@ impl FromStr for TraceParent {
                 u128::from_str_radix(part, 16).ok()
             };
             let (version, trace, span, flags) = (number(2)?, number(32)?, number(16)?, number(2)?);
+
             // Later versions may have more parts.
             let is_valid = version != 0xff
                 && trace != 0
@@ -53,6 +56,7 @@ impl FromStr for TraceParent {
                 flags: flags as u8,
             })
         };
+
         read().ok_or(
             "expected a text such as `00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01`",
         )
@@ -69,13 +73,14 @@ impl std::fmt::Display for TraceParent {
     }
 }
 
-impl Run {
-    /// Without a parent, it is the id of the run. So whoever knows one can find the other.
+impl RunTelemetry {
+    /// The parent's trace ID, or else the run ID, so that either leads to the other.
     pub(crate) fn trace_id(&self) -> u128 {
         self.parent.map_or(self.id.as_u128(), |parent| parent.trace)
     }
 
-    /// The id of one of its spans. It is the same on each member, so logs can name a span before it ends. An empty `part` stands for the run.
+    /// A deterministic span ID, so that logs on any server can refer to a span before it ends. An
+    /// empty `part` is the root span.
     pub(crate) fn span_id(&self, part: &str) -> u64 {
         let hash = blake3::Hasher::new()
             .update(self.id.as_bytes())
@@ -87,7 +92,7 @@ impl Run {
     }
 }
 
-pub(crate) struct Span {
+pub(crate) struct RunSpan {
     pub id: u64,
     pub parent: Option<u64>,
     pub name: String,
@@ -103,13 +108,13 @@ pub(crate) fn stage_part(stage: &str) -> String {
     format!("stage {stage}")
 }
 
-pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
+pub(crate) fn spans(run: &RunTelemetry, cause: EndCause, ended: SystemTime) -> Vec<RunSpan> {
     let common = run.attributes();
     let span = |part: &str,
                 parent: &str,
                 name: &str,
                 (start, end): (SystemTime, SystemTime),
-                own: Attributes| Span {
+                own: Attributes| RunSpan {
         id: run.span_id(part),
         parent: Some(run.span_id(parent)),
         name: name.trim_end().to_owned(),
@@ -120,7 +125,8 @@ pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
         events: Vec::new(),
         error: None,
     };
-    let error = |cause: Cause| cause.is_failure().then(|| run.sentence(cause));
+    let error = |cause: EndCause| cause.is_failure().then(|| run.sentence(cause));
+
     let whole = span(
         "",
         "",
@@ -128,18 +134,20 @@ pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
         (run.created, ended),
         run.result(cause),
     );
-    let mut spans = vec![Span {
+    let mut spans = vec![RunSpan {
         parent: run.parent.map(|parent| parent.span),
         error: error(cause),
         ..whole
     }];
+
     let started = run.attempts.first().map_or(ended, |first| first.started);
     if started > run.created {
-        spans.push(Span {
+        spans.push(RunSpan {
             events: run.decisions.clone(),
             ..span("wait", "", "wait", (run.created, started), Vec::new())
         });
     }
+
     for (at, attempt) in run.attempts.iter().enumerate() {
         let (part, time) = (format!("attempt {at}"), (attempt.started, attempt.ended()));
         let own = [
@@ -147,10 +155,11 @@ pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
             vec![("runi.attempt", (at + 1).into())],
         ]
         .concat();
-        spans.push(Span {
+        spans.push(RunSpan {
             error: error(attempt.cause),
             ..span(&part, "", "attempt", time, own)
         });
+
         for slice in &attempt.slices {
             let name = format!("slice {}", slice.step);
             let own = vec![
@@ -160,6 +169,7 @@ pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
             ];
             spans.push(span(&format!("{part} {name}"), &part, &name, time, own));
         }
+
         if at + 1 == run.attempts.len() {
             for stage in &run.work.stages {
                 let name = stage_part(&stage.name);
@@ -173,11 +183,12 @@ pub(crate) fn spans(run: &Run, cause: Cause, ended: SystemTime) -> Vec<Span> {
             }
         }
     }
+
     spans
 }
 
-/// When the engine has worked. Rows flow through all stages at once, so each of them has this time.
-fn computing(attempt: &Attempt, milliseconds: u64) -> (SystemTime, SystemTime) {
+/// The period in which the engine ran. Stages are pipelined, so they all share it.
+fn computing(attempt: &AttemptTelemetry, milliseconds: u64) -> (SystemTime, SystemTime) {
     let start = attempt
         .ended()
         .checked_sub(Duration::from_millis(milliseconds));

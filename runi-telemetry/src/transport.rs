@@ -1,4 +1,4 @@
-//! Sends one message to a receiver, and waits for its answer.
+//! Sends one message over HTTP, TCP or to a file.
 
 use crate::otlp;
 use runi_http::{AttemptError, ClientBuilder, retry_after};
@@ -16,22 +16,23 @@ use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver
 use ureq::unversioned::transport::{DefaultConnector, NextTimeout, time};
 use url::{Position, Url};
 
-/// How long a receiver may take for a message.
+/// The default timeout for one message.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-/// The answer of Fluentd is much shorter.
-const MAX_ANSWER: usize = 1024;
+/// The maximum size of a Fluentd acknowledgement, in bytes.
+const MAX_ACK: usize = 1024;
 /// The longest delay that a receiver can ask for.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
-/// The size of each buffer of a connection, in bytes. The headers have to fit. The usual size takes longer to clear than a message to send.
+/// The connection buffer size in bytes, which must hold the headers. Zeroing the default size takes
+/// longer than sending a message.
 const BUFFER: usize = 32 << 10;
 
-pub(crate) struct Message {
+pub(crate) struct ExportMessage {
     /// The rest of the path for HTTP, and the id of the chunk for Fluentd.
     pub key: String,
     pub body: Vec<u8>,
 }
 
-impl From<Vec<u8>> for Message {
+impl From<Vec<u8>> for ExportMessage {
     fn from(body: Vec<u8>) -> Self {
         Self {
             key: String::new(),
@@ -40,20 +41,20 @@ impl From<Vec<u8>> for Message {
     }
 }
 
-pub(crate) enum Transport {
-    Http(Box<Http>),
+pub(crate) enum ExportTransport {
+    Http(Box<HttpEndpoint>),
     /// A host with its port.
     Fluent(String),
     /// Messages are appended.
     File(PathBuf),
 }
 
-pub(crate) struct Http {
+pub(crate) struct HttpEndpoint {
     pub method: Method,
     pub url: Url,
     pub headers: HeaderMap,
     pub timeout: Duration,
-    /// The thread of the queue makes it, because reading certificates takes time.
+    /// Created on the worker thread, because loading certificates is slow.
     pub agent: OnceLock<ureq::Agent>,
 }
 
@@ -70,8 +71,8 @@ pub(crate) enum ExportError {
     PartialSuccess(i64),
 }
 
-/// Users, queries and headers can have passwords.
-impl fmt::Display for Transport {
+/// Omits user info, queries and headers, which can contain credentials.
+impl fmt::Display for ExportTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Http(http) => write!(
@@ -86,21 +87,21 @@ impl fmt::Display for Transport {
     }
 }
 
-impl fmt::Debug for Transport {
+impl fmt::Debug for ExportTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl Transport {
-    /// Does now what would delay the first message. This one often comes when a command is about to end.
+impl ExportTransport {
+    /// Initializes the client early, because the first message often comes just before exit.
     pub(crate) fn prepare(&self) {
         if let Self::Http(http) = self {
             http.agent();
         }
     }
 
-    pub(crate) fn send(&self, message: &Message) -> Result<(), AttemptError<ExportError>> {
+    pub(crate) fn send(&self, message: &ExportMessage) -> Result<(), AttemptError<ExportError>> {
         match self {
             Self::Http(http) => http.send(message),
             Self::Fluent(address) => forward(address, message)
@@ -116,8 +117,8 @@ impl Transport {
     }
 }
 
-impl Http {
-    fn send(&self, message: &Message) -> Result<(), AttemptError<ExportError>> {
+impl HttpEndpoint {
+    fn send(&self, message: &ExportMessage) -> Result<(), AttemptError<ExportError>> {
         let mut url = self.url.clone();
         url.set_path(&format!("{}{}", self.url.path(), message.key));
         let request = Request::builder()
@@ -126,26 +127,29 @@ impl Http {
             .body(message.body.as_slice());
         let mut request = request.map_err(|error| ExportError::Http(error.into()))?;
         *request.headers_mut() = self.headers.clone();
-        let mut answer = self
+
+        let mut response = self
             .agent()
             .run(request)
             .map_err(ExportError::Http)
             .map_err(AttemptError::transient)?;
         // The connection can be used again only after the body was read.
-        let body = answer.body_mut().read_to_vec().unwrap_or_default();
+        let body = response.body_mut().read_to_vec().unwrap_or_default();
         let (status, is_otlp) = (
-            answer.status(),
+            response.status(),
             self.headers
                 .get(CONTENT_TYPE)
                 .is_some_and(|kind| kind == otlp::CONTENT_TYPE),
         );
+
         if status.is_success() {
             return match otlp::rejected(&body).filter(|_| is_otlp) {
                 Some(items) => Err(ExportError::PartialSuccess(items).into()),
                 None => Ok(()),
             };
         }
-        // OTLP forbids another try after any other status.
+
+        // OTLP forbids retrying any other status.
         let is_transient =
             matches!(status.as_u16(), 429 | 502..=504) || (status.is_server_error() && !is_otlp);
         let error = ExportError::Status(status);
@@ -154,7 +158,7 @@ impl Http {
         }
         Err(AttemptError::Transient {
             error,
-            retry_after: retry_after(answer.headers()).min(MAX_RETRY_AFTER),
+            retry_after: retry_after(response.headers()).min(MAX_RETRY_AFTER),
         })
     }
 
@@ -166,16 +170,17 @@ impl Http {
                 .input_buffer_size(BUFFER)
                 .output_buffer_size(BUFFER)
                 .build();
-            ureq::Agent::with_parts(config, DefaultConnector::default(), InThisThread)
+            ureq::Agent::with_parts(config, DefaultConnector::default(), InlineResolver)
         })
     }
 }
 
-/// With a timeout, `ureq` starts a thread for each request to look up the host. The system limits this time, too, and no run waits for it.
+/// Resolves hosts on the calling thread. With a timeout, `ureq` would spawn a thread per request;
+/// the system resolver has its own timeout.
 #[derive(Debug)]
-struct InThisThread;
+struct InlineResolver;
 
-impl Resolver for InThisThread {
+impl Resolver for InlineResolver {
     fn resolve(
         &self,
         uri: &Uri,
@@ -187,7 +192,7 @@ impl Resolver for InThisThread {
     }
 }
 
-fn forward(address: &str, message: &Message) -> io::Result<()> {
+fn forward(address: &str, message: &ExportMessage) -> io::Result<()> {
     let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
     for address in address.to_socket_addrs()? {
         connected = connected.or_else(|_: io::Error| TcpStream::connect_timeout(&address, TIMEOUT));
@@ -196,16 +201,16 @@ fn forward(address: &str, message: &Message) -> io::Result<()> {
     stream.set_write_timeout(Some(TIMEOUT))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(&message.body)?;
-    // The answer is `{"ack": KEY}`.
-    let (mut answer, mut part) = (Vec::new(), [0; 64]);
-    while !answer.ends_with(message.key.as_bytes()) {
+    // The response is `{"ack": KEY}`.
+    let (mut response, mut part) = (Vec::new(), [0; 64]);
+    while !response.ends_with(message.key.as_bytes()) {
         let length = stream.read(&mut part)?;
-        if length == 0 || answer.len() > MAX_ANSWER {
+        if length == 0 || response.len() > MAX_ACK {
             return Err(io::Error::other(
                 "the receiver has not acknowledged the records",
             ));
         }
-        answer.extend(part.iter().take(length));
+        response.extend(part.iter().take(length));
     }
     Ok(())
 }

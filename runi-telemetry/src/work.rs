@@ -1,10 +1,11 @@
 //! What a run reads, computes and writes.
 //!
-//! Receivers learn nothing else about a run, so this file decides what they can see: names from the files of the workspace, and numbers. A record
-//! has more, such as the messages of errors, the paths of partitions and the positions of sources. These can contain values of rows.
+//! This module is the allowlist of what receivers can see: names from the workspace, and numbers.
+//! Error messages, partition paths and checkpoints are excluded, because they can contain row
+//! values.
 
 use crate::Attributes;
-use crate::names::{Places, place};
+use crate::names::{DatasetNamer, dataset_location};
 use runi_model::contract::OnFail;
 use runi_model::ir::{ContractBinding, NodeKind, Pipeline, SinkNode};
 use runi_model::record::{FileRecord, RuleCount, RunRecord, StageRecord, StreamRecord};
@@ -13,39 +14,39 @@ use runi_model::sql::{Certainty, Influence};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Texts are empty if they are not known.
+/// A summary of what a run read, computed and wrote. Unknown strings are empty.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Work {
+pub struct WorkSummary {
     pub domain: String,
-    pub inputs: Vec<Dataset>,
-    pub outputs: Vec<Dataset>,
+    pub inputs: Vec<DatasetTelemetry>,
+    pub outputs: Vec<DatasetTelemetry>,
     pub(crate) interval: String,
-    /// The id in the record, which quarantined rows have, too.
+    /// The run ID in the run record, which also appears in quarantined rows.
     pub(crate) record: String,
     /// The code of the error.
     pub(crate) error: String,
     pub(crate) duration_ms: u64,
-    pub(crate) stages: Vec<Stage>,
-    pub(crate) checks: Vec<Check>,
+    pub(crate) stages: Vec<StageTelemetry>,
+    pub(crate) checks: Vec<CheckTelemetry>,
     /// `None` unless it is a batch of a stream.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) stream: Option<Backlog>,
+    pub(crate) stream: Option<StreamTelemetry>,
 }
 
 /// The numbers of a [`StreamRecord`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Backlog {
+pub(crate) struct StreamTelemetry {
     pub lag: u64,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub retained: Option<u64>,
     pub held: u64,
     pub late: u64,
-    /// In whole minutes, so that it is not the time of an event.
+    /// Rounded to minutes, so that it does not reveal the time of an event.
     pub watermark: Option<i64>,
 }
 
-impl Backlog {
+impl StreamTelemetry {
     pub(crate) fn of(stream: &StreamRecord) -> Self {
         let StreamRecord {
             lag,
@@ -65,10 +66,11 @@ impl Backlog {
     }
 }
 
+/// An input or output of a run.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Dataset {
-    /// As the scenario has it.
+pub struct DatasetTelemetry {
+    /// The location as written in the scenario.
     pub place: String,
     pub bytes: u64,
     /// The name of the source or sink.
@@ -77,23 +79,23 @@ pub struct Dataset {
     pub(crate) name: String,
     /// `None` if the run has not read or published it.
     pub(crate) rows: Option<u64>,
-    pub(crate) columns: Vec<Column>,
-    pub(crate) rules: Vec<Rule>,
+    pub(crate) columns: Vec<ColumnTelemetry>,
+    pub(crate) rules: Vec<RuleTelemetry>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Column {
+pub(crate) struct ColumnTelemetry {
     pub name: String,
     pub ty: String,
     /// The sources and their columns. `None` if they are not known.
     pub from: Option<Vec<(String, String, Influence)>>,
-    /// Whether `from` may have too many.
+    /// Whether `from` may include unrelated columns.
     pub is_approximate: bool,
     pub is_masked: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Rule {
+pub(crate) struct RuleTelemetry {
     /// Such as `required:id`.
     pub id: String,
     pub title: String,
@@ -102,7 +104,7 @@ pub(crate) struct Rule {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Stage {
+pub(crate) struct StageTelemetry {
     pub name: String,
     /// Empty if it has none.
     pub contract: String,
@@ -115,14 +117,14 @@ pub(crate) struct Stage {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Check {
+pub(crate) struct CheckTelemetry {
     /// `quality`, `assert` or `freshness`.
     pub kind: String,
     pub title: String,
     pub holds: bool,
 }
 
-impl Check {
+impl CheckTelemetry {
     pub(crate) fn only_warns(&self) -> bool {
         self.kind == "freshness"
     }
@@ -132,7 +134,7 @@ impl Check {
     }
 }
 
-impl Stage {
+impl StageTelemetry {
     fn of(stage: &StageRecord, pipeline: &Pipeline) -> Self {
         let binding = contract(pipeline, &stage.name);
         Self {
@@ -191,21 +193,22 @@ fn contract<'p>(pipeline: &'p Pipeline, stage: &str) -> Option<&'p Arc<ContractB
     }
 }
 
-impl Dataset {
+impl DatasetTelemetry {
     fn new(
         view: &str,
         path: &str,
-        places: &Places,
-        columns: Vec<Column>,
+        namer: &DatasetNamer,
+        columns: Vec<ColumnTelemetry>,
         files: &[FileRecord],
     ) -> Self {
-        let place = place(path);
-        let (namespace, name) = places.name(&place);
+        let place = dataset_location(path);
+        let (namespace, name) = namer.name(&place);
         let own = || files.iter().filter(|file| file.name == view);
         let (bytes, rows) = (
             sum(own().map(|file| file.bytes)),
             own().map(|file| file.rows).reduce(u64::saturating_add),
         );
+
         Self {
             place,
             bytes,
@@ -219,14 +222,19 @@ impl Dataset {
     }
 }
 
-fn inputs(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> Vec<Dataset> {
+fn inputs(
+    pipeline: &Pipeline,
+    namer: &DatasetNamer,
+    record: Option<&RunRecord>,
+) -> Vec<DatasetTelemetry> {
     let (files, stages) = record.map_or((&[][..], &[][..]), |record| {
         (&record.inputs, &record.stages)
     });
+
     let mut inputs = Vec::new();
     for (node, source) in pipeline.sources() {
-        // An environment with a place of its own reads there what exists.
-        let own = places.output(&source.location.path);
+        // An environment with its own `outputs` reads from there if the data exists.
+        let own = namer.output(&source.location.path);
         let start = own
             .split(['*', '?', '$', '[', '{'])
             .next()
@@ -234,12 +242,13 @@ fn inputs(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> V
         let is_own = files
             .iter()
             .any(|file| file.name == node.name && file.path.starts_with(start));
-        let column = |column: &schema::Column| Column {
+
+        let column = |column: &schema::Column| ColumnTelemetry {
             name: column.name.clone(),
             ty: column.ty.to_string(),
-            ..Column::default()
+            ..ColumnTelemetry::default()
         };
-        let rule = |rule: &RuleCount| Rule {
+        let rule = |rule: &RuleCount| RuleTelemetry {
             id: rule.rule.clone(),
             title: rule.title.clone(),
             only_warns: rule.on_fail == OnFail::Warn,
@@ -251,13 +260,14 @@ fn inputs(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> V
             .flat_map(|stage| &stage.rules)
             .map(rule)
             .collect();
+
         let path = if is_own { &own } else { &source.location.path };
-        inputs.push(Dataset {
+        inputs.push(DatasetTelemetry {
             rules,
-            ..Dataset::new(
+            ..DatasetTelemetry::new(
                 &node.name,
                 path,
-                places,
+                namer,
                 node.schema.columns.iter().map(column).collect(),
                 files,
             )
@@ -266,7 +276,12 @@ fn inputs(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> V
     inputs
 }
 
-fn output(sink: &SinkNode, pipeline: &Pipeline, places: &Places, files: &[FileRecord]) -> Dataset {
+fn output(
+    sink: &SinkNode,
+    pipeline: &Pipeline,
+    namer: &DatasetNamer,
+    files: &[FileRecord],
+) -> DatasetTelemetry {
     let lineage = || {
         pipeline
             .lineage
@@ -278,7 +293,7 @@ fn output(sink: &SinkNode, pipeline: &Pipeline, places: &Places, files: &[FileRe
         let known = lineage()
             .find(|known| known.column == column.name)
             .filter(|known| !matches!(known.certainty, Certainty::Opaque(_)));
-        Column {
+        ColumnTelemetry {
             name: column.name.clone(),
             ty: column.ty.to_string(),
             from: known.map(|known| {
@@ -292,10 +307,11 @@ fn output(sink: &SinkNode, pipeline: &Pipeline, places: &Places, files: &[FileRe
             is_masked: column.mask.is_some(),
         }
     });
-    Dataset::new(
+
+    DatasetTelemetry::new(
         &sink.name,
-        &places.output(&sink.location.path),
-        places,
+        &namer.output(&sink.location.path),
+        namer,
         columns.collect(),
         files,
     )
@@ -305,23 +321,25 @@ fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
     numbers.fold(0, u64::saturating_add)
 }
 
-impl Work {
-    /// `pipeline` is that for all intervals. Without a record, this is what the run will do, or would have done.
+impl WorkSummary {
+    /// `pipeline` must not be bound to an interval. Without a record, this describes the planned
+    /// work.
     #[must_use]
-    pub fn of(pipeline: &Pipeline, places: &Places, record: Option<&RunRecord>) -> Self {
+    pub fn of(pipeline: &Pipeline, namer: &DatasetNamer, record: Option<&RunRecord>) -> Self {
         let published = record.map_or(&[][..], |record| &record.outputs);
         let planned = Self {
             domain: pipeline.domain.clone().unwrap_or_default(),
-            inputs: inputs(pipeline, places, record),
+            inputs: inputs(pipeline, namer, record),
             outputs: pipeline
                 .sinks
                 .iter()
-                .map(|sink| output(sink, pipeline, places, published))
+                .map(|sink| output(sink, pipeline, namer, published))
                 .collect(),
             ..Self::default()
         };
         let Some(record) = record else { return planned };
-        let checks = record.verdicts.iter().map(|check| Check {
+
+        let checks = record.verdicts.iter().map(|check| CheckTelemetry {
             kind: check.kind.clone(),
             title: check.title.clone(),
             holds: check.holds,
@@ -338,15 +356,16 @@ impl Work {
             stages: record
                 .stages
                 .iter()
-                .map(|stage| Stage::of(stage, pipeline))
+                .map(|stage| StageTelemetry::of(stage, pipeline))
                 .collect(),
             checks: checks.collect(),
-            stream: record.stream.as_ref().map(Backlog::of),
+            stream: record.stream.as_ref().map(StreamTelemetry::of),
             ..planned
         }
     }
 
-    /// As JSON with at most `limit` bytes. Columns and rules are left out first. Empty if this is not enough.
+    /// Serializes to at most `limit` bytes of JSON, dropping columns and rules if necessary. Empty
+    /// if it still does not fit.
     #[must_use]
     pub fn to_json(mut self, limit: usize) -> String {
         let fitting = |work: &Self| {

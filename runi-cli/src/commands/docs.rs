@@ -102,7 +102,7 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
     let mut found = runi_docs::search(words);
     let count = found.len();
     found.truncate(HITS);
-    let describe = |section: &&runi_docs::Section| {
+    let describe = |section: &&runi_docs::DocSection| {
         let title = if section.heading == section.page {
             section.page.clone()
         } else {

@@ -20,7 +20,7 @@ use runi_api::v1::{GetRunRequest, JobOutput, JobStatus, StartJobRequest};
 use runi_lang::workspace::{FileTree, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
-use runi_sbom::{ArtifactTree, Reference};
+use runi_sbom::{ArtifactReference, ArtifactTree};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub(crate) struct JobArgs {
     #[arg(long)]
     pub herd: String,
     #[arg(long)]
-    pub artifact: Reference,
+    pub artifact: ArtifactReference,
     #[arg(long)]
     pub policy: PathBuf,
     /// Memory limit in bytes

@@ -13,7 +13,7 @@ use prost::Message;
 use runi_api::MAX_MESSAGE;
 use runi_api::v1::{MakePlanRequest, Plan, UploadArtifactRequest};
 use runi_lang::workspace::manifest::{DEFAULT_ENVIRONMENT, KeyOwner, Policy, Purpose, TrustedKey};
-use runi_sbom::{Signer, Trust, verify};
+use runi_sbom::{ArtifactSigner, TrustPolicy, verify};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -89,7 +89,7 @@ pub(super) fn make(
     let owner = KeyOwner::Key {
         public: key.public().to_base64(),
     };
-    let trust = Trust {
+    let trust = TrustPolicy {
         workspace: None,
         keys: BTreeMap::from([("local".to_owned(), TrustedKey::new(owner))]),
         purpose: Purpose::Artifacts,
@@ -101,7 +101,7 @@ pub(super) fn make(
         today: crate::comparison::today(),
     };
     if !verify(&artifact, &trust).passed() {
-        match test_and_sign(&artifact, &Signer::Key(key), global, shell) {
+        match test_and_sign(&artifact, &ArtifactSigner::Key(key), global, shell) {
             Ok(passed) => shell.status(
                 Tone::Good,
                 "Signed",

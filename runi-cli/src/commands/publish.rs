@@ -16,7 +16,10 @@ use runi_lang::workspace::{Manifest, WorkingCopy, Workspace};
 use runi_model::diagnostics::artifacts::{ALREADY_PUBLISHED, NOT_VERIFIED, VERSION_TOO_LOW};
 use runi_model::name::slug;
 use runi_model::scalar::Version;
-use runi_sbom::{Artifact, ArtifactError, Part, Place, Reference, Trust, Which, verify};
+use runi_sbom::{
+    Artifact, ArtifactError, ArtifactLocation, ArtifactReference, PendingUpload, TrustPolicy,
+    VersionSelector, verify,
+};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -30,7 +33,7 @@ pub(crate) struct PublishArgs {
     pub to: Option<String>,
     /// Baseline artifact for the version check (default: the previous version in the registry)
     #[arg(long, value_name = "ARTIFACT")]
-    pub against: Option<Reference>,
+    pub against: Option<ArtifactReference>,
     /// Run all checks and print what would be uploaded
     #[arg(long)]
     pub dry_run: bool,
@@ -63,9 +66,9 @@ pub(super) fn exec(
             baseline::named(&in_directory(earlier, global), &artifact, &trust).map(Some)
         }
         None => baseline::open(
-            &Reference {
-                place: target.clone(),
-                which: Which::Newest,
+            &ArtifactReference {
+                location: target.clone(),
+                selector: VersionSelector::Newest,
             },
             &artifact,
             &trust,
@@ -135,14 +138,14 @@ pub(super) fn exec(
 
 /// The published artifact with the same version and the same files, but another digest.
 fn twin(
-    target: &Place,
+    target: &ArtifactLocation,
     artifact: &Artifact,
     version: Version,
-    trust: &Trust,
+    trust: &TrustPolicy,
 ) -> Result<Option<Artifact>, CommandError> {
-    let reference = Reference {
-        place: target.clone(),
-        which: Which::Version(version.to_string()),
+    let reference = ArtifactReference {
+        location: target.clone(),
+        selector: VersionSelector::Version(version.to_string()),
     };
     let published = match Artifact::open(&reference) {
         Ok(published)
@@ -167,7 +170,7 @@ fn check_changes(
     previous: &Artifact,
     artifact: &Artifact,
     version: Version,
-    trust: &Trust,
+    trust: &TrustPolicy,
 ) -> Result<Option<CommandError>, CommandError> {
     let Some(before) = previous.parsed_version() else {
         return Ok(None);
@@ -196,8 +199,8 @@ fn check_changes(
     Ok(is_denied.then(|| error.explained(NOT_VERIFIED.id)))
 }
 
-fn print_parts(missing: &[Part], shell: &Shell) {
-    let row = |part: &Part| {
+fn print_parts(missing: &[PendingUpload], shell: &Shell) {
+    let row = |part: &PendingUpload| {
         vec![
             part.kind.to_owned(),
             part.digest.short(),
@@ -218,7 +221,7 @@ fn resolve_registry(
     manifest: &Manifest,
     root: &Path,
     global: &Global,
-) -> Result<Place, CommandError> {
+) -> Result<ArtifactLocation, CommandError> {
     let (registry, base) = match (&args.to, &manifest.registry) {
         (Some(registry), _) => (registry, global.directory()),
         (None, Some(registry)) => (registry, root),
@@ -227,8 +230,8 @@ fn resolve_registry(
                 .hint("use `--to REGISTRY`, or add `registry` under `[publish]`"));
         }
     };
-    let place = registry.parse::<Place>().map_err(|reason| {
+    let location = registry.parse::<ArtifactLocation>().map_err(|reason| {
         CommandError::usage(format!("`{registry}` is not a registry: {reason}"))
     })?;
-    Ok(place.relative_to(base))
+    Ok(location.relative_to(base))
 }

@@ -3,7 +3,7 @@
 use crate::artifacts::{User, production, published, sha256, text, workspace};
 use crate::support::{Space, git};
 use runi_engine::sql::DataFusionEngine;
-use runi_sbom::{Artifact, Reference, check_plans};
+use runi_sbom::{Artifact, ArtifactReference, check_plans};
 use serde_json::Value;
 use std::fs;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ fn a_plan_that_no_compiler_has_written_is_refused() {
     let space = Space::orders().committed();
     space.runi(&["build"]).exits(0);
     let check = || {
-        let artifact = Artifact::open(&Reference::newest(space.path(".runi/artifact"))).unwrap();
+        let artifact =
+            Artifact::open(&ArtifactReference::newest(space.path(".runi/artifact"))).unwrap();
         check_plans(&artifact, &|| {
             Arc::<DataFusionEngine>::clone(DataFusionEngine::shared())
         })
@@ -353,7 +354,7 @@ fn a_large_golden_is_compared_with_the_commit_by_its_content() {
     let space = space.committed();
     let uncommitted = || {
         space.runi(&["build"]).exits(0);
-        Artifact::open(&Reference::newest(space.path(".runi/artifact")))
+        Artifact::open(&ArtifactReference::newest(space.path(".runi/artifact")))
             .unwrap()
             .has_uncommitted_files()
     };

@@ -2,7 +2,7 @@
 
 use crate::artifacts::{User, production, published, text, workspace};
 use crate::support::{CommandResult, Space, skip};
-use runi_sbom::{Artifact, Changes, Reference, Signer, SigningKey};
+use runi_sbom::{Artifact, ArtifactReference, ArtifactSigner, AttestedChanges, SigningKey};
 use serde_json::Value;
 
 /// Commits another version.
@@ -33,8 +33,9 @@ fn change_index(space: &Space, layout: &str, change: impl FnOnce(&mut Vec<Value>
 /// Copies the unsigned artifact of a workspace into a registry.
 fn plant(user: &User, space: &Space, registry: &Space) {
     user.runi(space, &["build"]).exits(0);
-    let artifact = Artifact::open(&Reference::newest(space.path(".runi/artifact"))).unwrap();
-    runi_sbom::Place::Directory(registry.path("orders"))
+    let artifact =
+        Artifact::open(&ArtifactReference::newest(space.path(".runi/artifact"))).unwrap();
+    runi_sbom::ArtifactLocation::Directory(registry.path("orders"))
         .publish(&artifact)
         .unwrap();
 }
@@ -52,13 +53,14 @@ fn changes_need_an_earlier_version_and_any_denial_wins() {
     .exits(2)
     .stderr_has(&["is not an earlier version"]);
 
-    let artifact = Artifact::open(&Reference::newest(space.path(".runi/artifact"))).unwrap();
+    let artifact =
+        Artifact::open(&ArtifactReference::newest(space.path(".runi/artifact"))).unwrap();
     let mut policy = "[policy]\nrequire = [\"changes\"]\n".to_owned();
     let mut sign = |name: &str, since: &str, denied: bool| {
         let key = SigningKey::generate();
         policy += &format!("[keys.{name}]\npublic = \"{}\"\n", key.public().to_base64());
         space.write("policy.toml", &policy);
-        let changes = Changes {
+        let changes = AttestedChanges {
             since: since.to_owned(),
             digest: String::new(),
             required_version: String::new(),
@@ -66,7 +68,10 @@ fn changes_need_an_earlier_version_and_any_denial_wins() {
             changelog: String::new(),
         };
         artifact
-            .attach(&changes.statement(&artifact).unwrap(), &Signer::Key(key))
+            .attach(
+                &changes.statement(&artifact).unwrap(),
+                &ArtifactSigner::Key(key),
+            )
             .unwrap();
     };
     let verify = |code: i32| {

@@ -225,9 +225,10 @@ fn without_git_an_artifact_has_only_the_data_that_goldens_name() {
     );
     let build = |space: &Space| {
         let built = user.runi(space, &["build"]).exits(0);
-        let artifact =
-            runi_sbom::Artifact::open(&runi_sbom::Reference::newest(space.path(".runi/artifact")))
-                .unwrap();
+        let artifact = runi_sbom::Artifact::open(&runi_sbom::ArtifactReference::newest(
+            space.path(".runi/artifact"),
+        ))
+        .unwrap();
         assert!(
             artifact
                 .files()

@@ -16,7 +16,7 @@ use runi_api::v1::Run;
 use runi_catalog::Catalog;
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
-use runi_sbom::{ArtifactError, Compiled};
+use runi_sbom::{ArtifactError, CompiledArtifact};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -302,7 +302,8 @@ impl CatalogCache {
             let own_herd = slug(artifact.name());
             for values in variables.values().collect::<BTreeSet<_>>() {
                 // With values that do not compile any more, runs fail before they use any location.
-                let Ok(compiled) = Compiled::of(&artifact, &environment, values.clone(), &engine)
+                let Ok(compiled) =
+                    CompiledArtifact::of(&artifact, &environment, values.clone(), &engine)
                 else {
                     continue;
                 };

@@ -5,7 +5,7 @@ use crate::store::table::{Key, Table};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1 as api;
 use runi_model::scalar::Date;
-use runi_telemetry::{Attempt, Run, Scenario, Work};
+use runi_telemetry::{AttemptTelemetry, RunTelemetry, ScenarioLabels, WorkSummary};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -65,7 +65,7 @@ impl UsageAmounts {
 /// What a scenario has used on a day.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DailyUsage {
-    pub scenario: Scenario,
+    pub scenario: ScenarioLabels,
     pub domain: String,
     /// By location.
     pub datasets: BTreeMap<String, UsageAmounts>,
@@ -124,7 +124,7 @@ impl PriceList {
 
 /// The outputs share the CPU time and the memory by their sizes, or in equal parts if nothing was
 /// written.
-fn shares(work: &Work, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, UsageAmounts)> {
+fn shares(work: &WorkSummary, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, UsageAmounts)> {
     let all: f64 = work.outputs.iter().map(|output| output.bytes as f64).sum();
     let written = work.outputs.iter().map(|output| {
         let share = if all > 0.0 {
@@ -168,8 +168,8 @@ fn shares(work: &Work, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, UsageAmo
 pub(crate) fn charge(
     barn: &Barn,
     transaction: Transaction,
-    run: &Run,
-    attempt: &Attempt,
+    run: &RunTelemetry,
+    attempt: &AttemptTelemetry,
     memory: u64,
 ) -> Result<Transaction, BarnError> {
     let (day, scenario) = (today(), scenario_key(&run.scenario));

@@ -15,7 +15,8 @@ use runi_api::v1 as api;
 use runi_lang::workspace::manifest::{self, KeyOwner, Policy, Purpose, TrustedKey};
 use runi_model::sql::SqlEngine;
 use runi_sbom::{
-    Artifact, Reference, Signer, SigningKey, Statement, Trust, Verification, check_plans, verify,
+    Artifact, ArtifactReference, ArtifactSigner, Attestation, SigningKey, TrustPolicy,
+    Verification, check_plans, verify,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +53,7 @@ pub(crate) struct StoredArtifact {
 }
 
 /// Writes an archive to a temporary directory, and opens it if it is verified.
-fn open(archive: &[u8], trust: &Trust) -> Result<(Artifact, TempDir, Verification), Status> {
+fn open(archive: &[u8], trust: &TrustPolicy) -> Result<(Artifact, TempDir, Verification), Status> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("artifact.tar");
     std::fs::write(&path, archive)?;
@@ -60,7 +61,7 @@ fn open(archive: &[u8], trust: &Trust) -> Result<(Artifact, TempDir, Verificatio
     let reject = |error: runi_sbom::ArtifactError| {
         Status::invalid_argument(error.to_string().replace(&hidden, ""))
     };
-    let artifact = Artifact::open(&Reference::newest(path)).map_err(reject)?;
+    let artifact = Artifact::open(&ArtifactReference::newest(path)).map_err(reject)?;
     let verification = verify(&artifact, trust);
     if !verification.passed() {
         let reasons: Vec<String> = verification
@@ -75,9 +76,9 @@ fn open(archive: &[u8], trust: &Trust) -> Result<(Artifact, TempDir, Verificatio
     Ok((artifact, directory, verification))
 }
 
-fn trust(keys: BTreeMap<String, TrustedKey>, policy: Policy) -> Trust {
+fn trust(keys: BTreeMap<String, TrustedKey>, policy: Policy) -> TrustPolicy {
     let today = runi_model::scalar::Date::from_unix(chrono::Utc::now().timestamp());
-    Trust {
+    TrustPolicy {
         workspace: None,
         keys,
         purpose: Purpose::Artifacts,
@@ -184,8 +185,8 @@ impl ArtifactStore {
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
             artifact
                 .attach(
-                    &Statement::accepted(&artifact, &accepted_by),
-                    &Signer::Key(own_key),
+                    &Attestation::accepted(&artifact, &accepted_by),
+                    &ArtifactSigner::Key(own_key),
                 )
                 .map_err(reject)?;
             artifact.pack().map_err(reject)

@@ -16,7 +16,7 @@ use runi_lang::workspace::OpenError;
 use runi_lang::workspace::herd::{Herd, parse_cpu};
 use runi_model::ir::Resources;
 use runi_model::size::parse_bytes;
-use runi_sbom::{Compiled, ContentsError};
+use runi_sbom::{CompiledArtifact, ContentsError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 use tonic::Status;
@@ -270,8 +270,8 @@ impl ArtifactStore {
         let (artifact, _directory) = self.open(&deployment.artifact).await?;
         let (environment, engine) = (deployment.environment.clone(), self.engine);
         let compile = move || {
-            let compiled =
-                Compiled::of(&artifact, &environment, variables, &engine).map_err(explained)?;
+            let compiled = CompiledArtifact::of(&artifact, &environment, variables, &engine)
+                .map_err(explained)?;
             DeclaredState::with(&artifact, &environment, &compiled.pipelines)
                 .map_err(|error| Status::internal(error.to_string()))
         };

@@ -9,19 +9,19 @@ use runi_api::v1::run::State;
 use runi_lang::workspace::herd::Network;
 use runi_model::ir::AlertEvent;
 use runi_model::record::{Alert, RunRecord, RunStatus};
-use runi_telemetry::Cause;
+use runi_telemetry::EndCause;
 use url::Url;
 
 impl RunManager {
     /// Call this once for a run that has ended. `attempt` is why its last attempt has ended, if it
     /// had one. No run waits for the requests.
-    pub(crate) fn alert(&self, run: &Run, attempt: Option<Cause>) -> Result<(), BarnError> {
+    pub(crate) fn alert(&self, run: &Run, attempt: Option<EndCause>) -> Result<(), BarnError> {
         let has_reported = || {
             serde_json::from_str::<RunRecord>(&run.record)
                 .is_ok_and(|record| record.status == RunStatus::Failed)
         };
         if run.state() != State::Failed
-            || matches!(attempt, Some(Cause::Error | Cause::Check))
+            || matches!(attempt, Some(EndCause::Error | EndCause::Check))
             || has_reported()
         {
             return Ok(());

@@ -12,7 +12,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Order, Run, order};
 use runi_lang::workspace::herd::Network;
-use runi_telemetry::Work;
+use runi_telemetry::WorkSummary;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
@@ -101,7 +101,7 @@ pub(crate) async fn dispatch(
         .commit_run(
             controller.runs.with_directory(transaction, &run)?,
             &run,
-            Work::default(),
+            WorkSummary::default(),
         )
         .await?
     {

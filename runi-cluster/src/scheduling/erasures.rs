@@ -9,7 +9,7 @@ use crate::store::{Barn, BarnError};
 use runi_api::v1::run::State;
 use runi_api::v1::{Job, Run};
 use runi_lang::workspace::herd::Herd;
-use runi_telemetry::Cause;
+use runi_telemetry::EndCause;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Gives an erasure the limits of the largest scenario of its herd that an agent could run. Returns
@@ -162,7 +162,7 @@ impl ErasureHolds {
 /// A partitioned agent keeps executing its runs until it reconnects.
 fn doubt(run: &Run, nodes: &[AgentNode]) -> Option<String> {
     let lost = run.usage.iter().find(|usage| {
-        usage.cause == Cause::Lost.as_str() && nodes.iter().all(|node| node.name != usage.agent)
+        usage.cause == EndCause::Lost.as_str() && nodes.iter().all(|node| node.name != usage.agent)
     })?;
     let (agent, scenario) = (&lost.agent, &run.scenario);
     Some(format!(

@@ -9,7 +9,7 @@ use crate::store::runs::{RUNS, has_ended, put_run};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::run::State;
 use runi_api::v1::{JobOutput, Run};
-use runi_telemetry::{Telemetry, Work};
+use runi_telemetry::{Telemetry, WorkSummary};
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -29,7 +29,8 @@ impl RunManager {
     /// Stores a run. Returns `false` on a conflict with another write to the run or its usage
     /// totals.
     pub(crate) async fn save(&self, run: &Run, revision: u64) -> Result<bool, BarnError> {
-        self.save_work(run, revision, Work::default(), None).await
+        self.save_work(run, revision, WorkSummary::default(), None)
+            .await
     }
 
     /// Like [`Self::save`], with the results that the agent reported.
@@ -37,7 +38,7 @@ impl RunManager {
         &self,
         run: &Run,
         revision: u64,
-        work: Work,
+        work: WorkSummary,
         output: Option<&JobOutput>,
     ) -> Result<bool, BarnError> {
         let mut transaction = put_run(

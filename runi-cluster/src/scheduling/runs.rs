@@ -14,7 +14,7 @@ use runi_api::v1::run::State;
 use runi_api::v1::{Event, Following, Priority, Run, Usage};
 use runi_lang::workspace::herd::Herd;
 use runi_model::ir;
-use runi_telemetry::Cause;
+use runi_telemetry::EndCause;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a run is given to another agent before it fails.
@@ -150,7 +150,7 @@ pub(crate) fn mark_lost(run: &mut Run, why: &str) {
     end_attempt(
         run,
         Usage {
-            cause: Cause::Lost.as_str().to_owned(),
+            cause: EndCause::Lost.as_str().to_owned(),
             ..Usage::default()
         },
     );

@@ -26,7 +26,7 @@ use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Budget, Following, Run};
 use runi_lang::workspace::herd::Herd;
 use runi_model::record::StreamRecord;
-use runi_telemetry::Scenario;
+use runi_telemetry::ScenarioLabels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
@@ -375,7 +375,7 @@ impl RunManager {
             scenario: name,
             ..
         } = so_far;
-        let key = TOTALS.key(&scenario_key(&Scenario {
+        let key = TOTALS.key(&scenario_key(&ScenarioLabels {
             herd,
             workspace,
             environment,

@@ -14,12 +14,15 @@ use prost_types::Timestamp;
 use runi_api::v1::run::State;
 use runi_api::v1::{Run, SliceUsage, Usage};
 use runi_model::name::slug;
-use runi_telemetry::{Attempt, Cause, Scenario, Slice, Telemetry, Totals, Work};
+use runi_telemetry::{
+    AttemptTelemetry, EndCause, ScenarioLabels, ScenarioTotals, SliceTelemetry, Telemetry,
+    WorkSummary,
+};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
-pub(crate) const TOTALS: Table<Totals> = Table::new("totals/");
+pub(crate) const TOTALS: Table<ScenarioTotals> = Table::new("totals/");
 
 /// Adds what the current attempt has used, unless the run has this already.
 pub(crate) fn end_attempt(run: &mut Run, usage: Usage) {
@@ -42,28 +45,28 @@ fn time(time: Option<Timestamp>) -> SystemTime {
         .unwrap_or_else(SystemTime::now)
 }
 
-fn attempt(usage: &Usage) -> Attempt {
-    let slice = |slice: &SliceUsage| Slice {
+fn attempt(usage: &Usage) -> AttemptTelemetry {
+    let slice = |slice: &SliceUsage| SliceTelemetry {
         step: slice.step.clone(),
         cpu_ms: slice.cpu_ms,
         throttled_ms: slice.throttled_ms,
         peak_memory: slice.peak_memory,
     };
-    Attempt {
+    AttemptTelemetry {
         agent: usage.agent.clone(),
         started: time(usage.started),
         duration: Duration::from_millis(usage.duration_ms),
-        cause: Cause::named(&usage.cause),
+        cause: EndCause::named(&usage.cause),
         slices: usage.slices.iter().map(slice).collect(),
     }
 }
 
-fn described(run: &Run, work: Work) -> runi_telemetry::Run {
+fn described(run: &Run, work: WorkSummary) -> runi_telemetry::RunTelemetry {
     // Other events can have the message of an error.
     let decisions = run.events.iter().filter(|event| !event.round.is_empty());
-    runi_telemetry::Run {
+    runi_telemetry::RunTelemetry {
         id: run.id.parse().unwrap_or_default(),
-        scenario: Scenario {
+        scenario: ScenarioLabels {
             herd: run.herd.clone(),
             workspace: run.workspace.clone(),
             environment: run.environment.clone(),
@@ -80,28 +83,28 @@ fn described(run: &Run, work: Work) -> runi_telemetry::Run {
 }
 
 /// Why a run has ended. `attempt` is the one that has ended with it.
-fn cause(run: &Run, attempt: Option<&Attempt>) -> Cause {
+fn cause(run: &Run, attempt: Option<&AttemptTelemetry>) -> EndCause {
     match (run.state(), attempt.map(|attempt| attempt.cause)) {
-        (State::Succeeded, _) => Cause::Success,
-        (State::Cancelled, _) => Cause::Cancelled,
-        (State::Skipped, _) => Cause::Skipped,
-        (_, None | Some(Cause::Success | Cause::Cancelled)) => Cause::Error,
+        (State::Succeeded, _) => EndCause::Success,
+        (State::Cancelled, _) => EndCause::Cancelled,
+        (State::Skipped, _) => EndCause::Skipped,
+        (_, None | Some(EndCause::Success | EndCause::Cancelled)) => EndCause::Error,
         (_, Some(cause)) => cause,
     }
 }
 
 /// What a change of its state has done to a run.
 struct RunTransition {
-    run: runi_telemetry::Run,
+    run: runi_telemetry::RunTelemetry,
     /// The attempt that has ended with it.
-    attempt: Option<Attempt>,
+    attempt: Option<AttemptTelemetry>,
     start: Option<SystemTime>,
-    end: Option<(Cause, SystemTime)>,
+    end: Option<(EndCause, SystemTime)>,
 }
 
 impl RunTransition {
     /// `None` if the stored run has the same state.
-    fn of(barn: &Barn, run: &Run, work: Work) -> Result<Option<Self>, BarnError> {
+    fn of(barn: &Barn, run: &Run, work: WorkSummary) -> Result<Option<Self>, BarnError> {
         let before = RUNS
             .get(barn, &run.id)?
             .map(|(before, _)| before)
@@ -143,7 +146,7 @@ impl RunManager {
         &self,
         transaction: Transaction,
         run: &Run,
-        work: Work,
+        work: WorkSummary,
     ) -> Result<bool, BarnError> {
         self.commit_runs(transaction, vec![(run, work)]).await
     }
@@ -153,10 +156,10 @@ impl RunManager {
     pub(crate) async fn commit_runs(
         &self,
         mut transaction: Transaction,
-        runs: Vec<(&Run, Work)>,
+        runs: Vec<(&Run, WorkSummary)>,
     ) -> Result<bool, BarnError> {
         // The totals of scenarios with their revisions, and whether they have changed.
-        let mut sums: BTreeMap<String, ((Totals, u64), bool)> = BTreeMap::new();
+        let mut sums: BTreeMap<String, ((ScenarioTotals, u64), bool)> = BTreeMap::new();
         let mut transitions = Vec::new();
         for (run, work) in runs {
             let Some(mut transition) = RunTransition::of(&self.barn, run, work)? else {
@@ -217,7 +220,7 @@ impl RunManager {
 }
 
 /// All deployed scenarios. Only these have metrics.
-pub(crate) fn deployed_scenarios(barn: &Barn) -> Result<Vec<Scenario>, BarnError> {
+pub(crate) fn deployed_scenarios(barn: &Barn) -> Result<Vec<ScenarioLabels>, BarnError> {
     let mut all = Vec::new();
     for Deployment {
         workspace,
@@ -227,7 +230,7 @@ pub(crate) fn deployed_scenarios(barn: &Barn) -> Result<Vec<Scenario>, BarnError
     } in DEPLOYMENTS.values(barn)?
     {
         for (name, deployed) in scenarios {
-            all.push(Scenario {
+            all.push(ScenarioLabels {
                 herd: deployed.herd,
                 workspace: workspace.clone(),
                 environment: environment.clone(),

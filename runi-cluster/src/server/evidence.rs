@@ -16,7 +16,7 @@ use runi_api::v1::{AuditRecord, Evidence, Exhibit, ExhibitRow};
 use runi_lang::privacy::{Exposure, FieldOutput, PrivacyReport};
 use runi_model::record::RunRecord;
 use runi_model::scalar::Date;
-use runi_sbom::Compiled;
+use runi_sbom::CompiledArtifact;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::SystemTime;
@@ -415,7 +415,7 @@ async fn personal_data(
             Date::from_unix(chrono::Utc::now().timestamp()),
         );
         let compile = move || {
-            let compiled = Compiled::of(&artifact, &name, Vec::new(), &engine).ok();
+            let compiled = CompiledArtifact::of(&artifact, &name, Vec::new(), &engine).ok();
             Ok(compiled.map(|compiled| {
                 PrivacyReport::new(
                     &compiled.workspace,

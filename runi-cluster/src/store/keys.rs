@@ -55,7 +55,7 @@
 
 use prost::Message;
 use runi_model::name::slug;
-use runi_telemetry::Scenario;
+use runi_telemetry::ScenarioLabels;
 use std::io;
 
 /// Identifies an environment of a workspace.
@@ -85,12 +85,12 @@ pub(crate) fn scenario_path(
 /// The end of a scenario's keys. It has the herd, so that a scenario leaves its numbers there when
 /// it moves to another one.
 pub(crate) fn scenario_key(
-    Scenario {
+    ScenarioLabels {
         herd,
         workspace,
         environment,
         name,
-    }: &Scenario,
+    }: &ScenarioLabels,
 ) -> String {
     format!("{}/{}/{name}/{herd}", slug(workspace), slug(environment))
 }

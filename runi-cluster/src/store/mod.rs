@@ -38,7 +38,7 @@ use redb::ReadableDatabase;
 use runi_api::v1::{JobOutput, Run};
 use runi_model::diagnostics::cluster as codes;
 use runi_model::sql::SqlEngine;
-use runi_telemetry::{Telemetry, Work};
+use runi_telemetry::{Telemetry, WorkSummary};
 use serde::Serialize;
 use state::{RawEntry, StateMachine, StateReader};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use crate::lock;
 use datafusion::common::config::{ConfigEntry, ConfigExtension, ConfigOptions, ExtensionOptions};
 use datafusion::common::{Result, config_err};
 use runi_model::ir::Plugin;
-use runi_plugin::{Host, PluginError, Problem};
+use runi_plugin::{PluginError, PluginFailure, PluginHost};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -15,7 +15,7 @@ pub(crate) struct PluginCalls {
     /// Whether errors may quote a plugin, because the run has no sensitive values.
     pub(crate) reveals: bool,
     /// By the name of the plugin.
-    hosts: Arc<Mutex<BTreeMap<String, Arc<Host>>>>,
+    hosts: Arc<Mutex<BTreeMap<String, Arc<PluginHost>>>>,
     failure: Arc<OnceLock<PluginError>>,
 }
 
@@ -32,11 +32,11 @@ impl PluginCalls {
         options.extensions.get::<Self>()
     }
 
-    pub(crate) fn host(&self, plugin: &Arc<Plugin>) -> Arc<Host> {
+    pub(crate) fn host(&self, plugin: &Arc<Plugin>) -> Arc<PluginHost> {
         Arc::clone(
             lock(&self.hosts)
                 .entry(plugin.name.clone())
-                .or_insert_with(|| Arc::new(Host::new(Arc::clone(plugin)))),
+                .or_insert_with(|| Arc::new(PluginHost::new(Arc::clone(plugin)))),
         )
     }
 
@@ -57,7 +57,7 @@ impl PluginCalls {
             } else {
                 error
             };
-            if matches!(error.problem, Problem::Refused { .. }) {
+            if matches!(error.problem, PluginFailure::Rejected { .. }) {
                 error
             } else {
                 self.failure.get_or_init(|| error).clone()

@@ -13,7 +13,7 @@ use crate::sink::{Ending, SinkSpec};
 use crate::source::{OpenSource, ReadOptions, SourceSpec};
 use arrow::ipc::reader::FileReader;
 use runi_model::ir::{Format, Location, Plugin, PluginType};
-use runi_plugin::{Call, Host, PluginError};
+use runi_plugin::{PluginError, PluginHost, PluginRequest};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -47,7 +47,7 @@ impl fmt::Debug for Plugins {
 /// A connector with its options and secrets.
 struct Connection<'a> {
     used: &'a PluginType,
-    host: Host,
+    host: PluginHost,
     options: Vec<(String, String)>,
 }
 
@@ -117,7 +117,7 @@ impl Plugins {
         }
         Ok(Connection {
             used,
-            host: Host::new(Arc::clone(plugin)),
+            host: PluginHost::new(Arc::clone(plugin)),
             options: super::options(used, more),
         })
     }
@@ -138,7 +138,7 @@ impl Plugins {
         };
         let (mut cursor, mut seen) = (None, BTreeSet::new());
         while !interrupt.load(Relaxed) {
-            let call = Call {
+            let call = PluginRequest {
                 name: &name,
                 options: &connection.options_with("cursor", cursor.as_ref()),
                 input: &[],
@@ -197,7 +197,7 @@ impl Plugins {
                     .map_err(damaged())?;
                 let options =
                     connection.options_with("batch", Some(&format!("{}-{number}", plan.batch)));
-                let sent = connection.host.call(Call {
+                let sent = connection.host.call(PluginRequest {
                     name: &name,
                     options: &options,
                     input: &input,

@@ -20,7 +20,7 @@ use datafusion::logical_expr::{
 };
 use runi_model::ir::{Gives, PluginFunction, Typed};
 use runi_model::types::DataType;
-use runi_plugin::{Call, PluginError, Problem};
+use runi_plugin::{PluginError, PluginFailure, PluginRequest};
 use std::sync::Arc;
 
 #[derive(Debug, thiserror::Error)]
@@ -102,11 +102,11 @@ impl Function {
         calls: &PluginCalls,
         input: &RecordBatch,
         options: &[(String, String)],
-        finish: impl FnOnce(RecordBatch) -> Result<T, Problem>,
+        finish: impl FnOnce(RecordBatch) -> Result<T, PluginFailure>,
     ) -> Result<T> {
         let (PluginFunction { plugin, name, .. }, input) = (&self.declared, encode(input)?);
         let result = calls.guard(|| {
-            let output = calls.host(plugin).call(Call {
+            let output = calls.host(plugin).call(PluginRequest {
                 name,
                 options,
                 input: &input,

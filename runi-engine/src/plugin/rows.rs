@@ -11,7 +11,7 @@ use arrow::datatypes::{DataType as ArrowType, Decimal128Type, Schema};
 use arrow::error::ArrowError;
 use arrow::ipc::writer::StreamWriter;
 use runi_model::types::DataType;
-use runi_plugin::Problem;
+use runi_plugin::PluginFailure;
 use std::sync::Arc;
 
 /// The most that the engine needs for one value, without its text.
@@ -53,7 +53,7 @@ pub(crate) fn encode(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
 }
 
 /// All rows of a result. A few bytes can describe billions of values, so `memory` limits what they would need in the engine.
-pub(super) fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, Problem> {
+pub(super) fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, PluginFailure> {
     let invalid = || wrong("something else than a stream of Arrow IPC");
     let schema = Arc::new(stream_schema(bytes).ok_or_else(invalid)?);
     if !schema
@@ -81,11 +81,11 @@ pub(super) fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, Problem> 
             .fold(0, u64::saturating_add)
             > memory
     {
-        return Err(Problem::Memory);
+        return Err(PluginFailure::Memory);
     }
     match batches.as_slice() {
         [only] => Ok(only.clone()),
-        all => concat_batches(&schema, all).map_err(|_| Problem::Memory),
+        all => concat_batches(&schema, all).map_err(|_| PluginFailure::Memory),
     }
 }
 
@@ -137,7 +137,7 @@ pub(super) fn conform(
     values: &ArrayRef,
     declared: &DataType,
     what: &str,
-) -> Result<ArrayRef, Problem> {
+) -> Result<ArrayRef, PluginFailure> {
     let found = from_arrow(values.data_type());
     if !found.as_ref().is_some_and(|found| fits(found, declared)) {
         // The plugin chooses the names of zones and fields, so they could be values.
@@ -162,6 +162,6 @@ pub(super) fn conform(
     Ok(values)
 }
 
-pub(super) fn wrong(what: impl Into<String>) -> Problem {
-    Problem::WrongResult { what: what.into() }
+pub(super) fn wrong(what: impl Into<String>) -> PluginFailure {
+    PluginFailure::WrongResult { what: what.into() }
 }

@@ -11,7 +11,7 @@ use crate::source::{
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use runi_model::ir::{Compression, PluginType};
-use runi_plugin::{Call, Host, PluginError, Problem};
+use runi_plugin::{PluginError, PluginFailure, PluginHost, PluginRequest};
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -36,9 +36,9 @@ impl Pages {
     /// Calls a plugin, and keeps its rows under this name. Returns them, too.
     pub(super) fn add(
         &mut self,
-        host: &Host,
+        host: &PluginHost,
         used: &PluginType,
-        call: Call<'_>,
+        call: PluginRequest<'_>,
         name: &str,
     ) -> Result<RecordBatch, EngineError> {
         let bytes = host.call(call)?;
@@ -135,7 +135,7 @@ pub(crate) fn open_files(
     options: &ReadOptions,
 ) -> Result<OpenSource, EngineError> {
     let (host, name, settings) = (
-        Host::new(Arc::clone(&used.plugin)),
+        PluginHost::new(Arc::clone(&used.plugin)),
         format!("{}.read", used.name),
         super::options(used, []),
     );
@@ -151,7 +151,7 @@ pub(crate) fn open_files(
         };
         if file.bytes > used.plugin.limits.memory {
             return Err(of_file(
-                PluginError::new(&used.plugin, &name, Problem::Memory).into(),
+                PluginError::new(&used.plugin, &name, PluginFailure::Memory).into(),
             ));
         }
         let mut input = Vec::new();
@@ -164,7 +164,7 @@ pub(crate) fn open_files(
             .add(
                 &host,
                 used,
-                Call {
+                PluginRequest {
                     name: &name,
                     options: &settings,
                     input: &input,

@@ -9,7 +9,7 @@ use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{FieldRef, SchemaRef};
 use runi_model::ir::PluginType;
-use runi_plugin::{Call, Host, PluginError, Problem};
+use runi_plugin::{PluginError, PluginFailure, PluginHost, PluginRequest};
 use std::io::Write;
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Encoder for PluginEncoder {
             return Err(EncodeError::Plugin(Box::new(PluginError::new(
                 &self.used.plugin,
                 &self.name(),
-                Problem::Memory,
+                PluginFailure::Memory,
             ))));
         }
         self.batches
@@ -57,13 +57,13 @@ impl Encoder for PluginEncoder {
             &self.schema,
             &std::mem::take(&mut self.batches),
         )?)?;
-        let call = Call {
+        let call = PluginRequest {
             name: &self.name(),
             options: &options(&self.used, []),
             input: &input,
             is_connector: false,
         };
-        let file = Host::new(Arc::clone(&self.used.plugin))
+        let file = PluginHost::new(Arc::clone(&self.used.plugin))
             .call(call)
             .map_err(|error| EncodeError::Plugin(Box::new(error)))?;
         self.output.write_all(&file)?;

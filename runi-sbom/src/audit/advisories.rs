@@ -1,4 +1,4 @@
-//! A local copy of a database of vulnerabilities, in the format of [OSV](https://ossf.github.io/osv-schema/).
+//! A local vulnerability database in [OSV format](https://ossf.github.io/osv-schema/).
 
 use crate::error::ArtifactError;
 use runi_model::scalar::Date;
@@ -7,8 +7,9 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+/// Known vulnerabilities, indexed by package.
 #[derive(Debug, Default)]
-pub struct Advisories {
+pub struct AdvisoryDatabase {
     /// By ecosystem and name of the package.
     by_package: BTreeMap<(String, String), Vec<Advisory>>,
     /// When the advisories changed last.
@@ -29,41 +30,41 @@ pub(super) struct Advisory {
     #[serde(default)]
     withdrawn: Option<String>,
     #[serde(default)]
-    affected: Vec<Affected>,
+    affected: Vec<OsvAffected>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-struct Affected {
-    package: Option<Package>,
+struct OsvAffected {
+    package: Option<OsvPackage>,
     #[serde(default)]
-    ranges: Vec<Range>,
+    ranges: Vec<OsvRange>,
     #[serde(default)]
     versions: Vec<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-struct Package {
+struct OsvPackage {
     ecosystem: String,
     name: String,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-struct Range {
+struct OsvRange {
     #[serde(rename = "type")]
     kind: String,
-    events: Vec<Event>,
+    events: Vec<OsvEvent>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Event {
+enum OsvEvent {
     Introduced(String),
     Fixed(String),
     LastAffected(String),
     Limit(String),
 }
 
-impl Event {
+impl OsvEvent {
     fn version(&self) -> Version {
         let (Self::Introduced(text)
         | Self::Fixed(text)
@@ -78,7 +79,7 @@ impl Event {
 }
 
 impl Advisory {
-    /// Its id and its other names, such as that of a CVE.
+    /// The ID and its aliases, such as a CVE number.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.aliases.iter().chain([&self.id]).map(String::as_str)
     }
@@ -92,7 +93,7 @@ impl Advisory {
             .flat_map(|range| &range.events);
         events
             .filter_map(|event| {
-                if let Event::Fixed(version) = event {
+                if let OsvEvent::Fixed(version) = event {
                     Some(version.clone())
                 } else {
                     None
@@ -101,7 +102,7 @@ impl Advisory {
             .collect()
     }
 
-    /// The evaluation of the OSV schema.
+    /// Implements <https://ossf.github.io/osv-schema/#evaluation>.
     fn affects(&self, name: &str, text: &str) -> bool {
         let affected = self.affected.iter().filter(|affected| {
             affected
@@ -122,9 +123,9 @@ impl Advisory {
     }
 }
 
-impl Range {
+impl OsvRange {
     fn contains(&self, version: &Version) -> bool {
-        let mut events: Vec<(Version, &Event)> = self
+        let mut events: Vec<(Version, &OsvEvent)> = self
             .events
             .iter()
             .map(|event| (event.version(), event))
@@ -133,9 +134,9 @@ impl Range {
         let mut is_affected = false;
         for (at, event) in events {
             match event {
-                Event::Introduced(_) if *version >= at => is_affected = true,
-                Event::Fixed(_) | Event::Limit(_) if *version >= at => is_affected = false,
-                Event::LastAffected(_) if *version > at => is_affected = false,
+                OsvEvent::Introduced(_) if *version >= at => is_affected = true,
+                OsvEvent::Fixed(_) | OsvEvent::Limit(_) if *version >= at => is_affected = false,
+                OsvEvent::LastAffected(_) if *version > at => is_affected = false,
                 _ => {}
             }
         }
@@ -143,7 +144,7 @@ impl Range {
     }
 }
 
-impl Advisories {
+impl AdvisoryDatabase {
     /// Reads all `.json` files below a directory, such as an unpacked `all.zip` of OSV.
     ///
     /// # Errors
@@ -167,6 +168,7 @@ impl Advisories {
                 }
             }
         }
+
         files.sort();
         for path in files {
             let bytes = std::fs::read(&path).map_err(ArtifactError::io("read", &path))?;
@@ -175,6 +177,7 @@ impl Advisories {
             advisories.digest.update(blake3::hash(&bytes).as_bytes());
             advisories.add(advisory);
         }
+
         if advisories.count == 0 {
             return Err(ArtifactError::NotFound(format!(
                 "there are no advisories in `{}`",
@@ -195,6 +198,7 @@ impl Advisories {
         if advisory.withdrawn.is_some() {
             return;
         }
+
         let packages = advisory
             .affected
             .iter()
@@ -221,7 +225,7 @@ impl Advisories {
             .collect()
     }
 
-    /// The day on which an advisory changed last. Dates in the future say nothing about the age of the database.
+    /// The date of the latest modification, ignoring dates in the future.
     #[must_use]
     pub fn newest(&self, today: Date) -> Option<Date> {
         self.dates
@@ -250,9 +254,10 @@ mod tests {
 
     #[test]
     fn versions_are_compared_with_ranges() {
-        let range = |events: &str| -> Range {
+        let range = |events: &str| -> OsvRange {
             serde_json::from_str(&format!("{{\"type\":\"SEMVER\",\"events\":[{events}]}}")).unwrap()
         };
+
         for (events, affected, unaffected) in [
             (r#"{"introduced":"0"}"#, &["0.0.1", "9.0.0"][..], &[][..]),
             (

@@ -1,12 +1,12 @@
-//! Looks for what an artifact should not contain: known vulnerabilities, secrets, licences that are not allowed, packages that can change or
-//! that nobody has signed, keys that end soon, and outputs that tell something about people.
+//! Audits an artifact for known vulnerabilities, leaked secrets, disallowed licenses, unpinned or
+//! unsigned packages, expiring keys and privacy warnings.
 
 mod advisories;
 mod secrets;
 mod vex;
 
-pub use advisories::Advisories;
-pub use vex::Exceptions;
+pub use advisories::AdvisoryDatabase;
+pub use vex::VexExceptions;
 
 use crate::artifact::Artifact;
 use crate::error::ArtifactError;
@@ -22,33 +22,34 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What an artifact is compared with.
+/// The inputs of a security audit.
 #[derive(Debug)]
-pub struct Audit<'a> {
+pub struct SecurityAudit<'a> {
     /// `None` if there is no database of vulnerabilities.
-    pub advisories: Option<&'a Advisories>,
-    pub exceptions: &'a Exceptions,
+    pub advisories: Option<&'a AdvisoryDatabase>,
+    pub exceptions: &'a VexExceptions,
     pub policy: &'a Policy,
     pub today: Date,
     /// The maximum age of the newest advisory in days.
     pub max_age: u32,
 }
 
-/// What was found, with the texts of the files that the findings refer to.
+/// The audit's diagnostics, with the redacted source files that they refer to.
 #[derive(Debug, Default)]
-pub struct Findings {
+pub struct AuditFindings {
     pub diagnostics: Vec<Diagnostic>,
     pub sources: BTreeMap<String, Arc<str>>,
 }
 
-/// The parts of a CycloneDX document that matter here.
+/// The audited subset of a CycloneDX document. The parser of `cyclonedx-bom` 0.9 rejects valid
+/// `data` components.
 #[derive(Deserialize)]
-struct Bom {
-    components: Vec<Component>,
+struct AuditedBom {
+    components: Vec<AuditedComponent>,
 }
 
 #[derive(Deserialize)]
-struct Component {
+struct AuditedComponent {
     #[serde(rename = "type")]
     kind: String,
     name: String,
@@ -57,27 +58,28 @@ struct Component {
     #[serde(default)]
     purl: Option<String>,
     #[serde(default)]
-    licenses: Vec<License>,
+    licenses: Vec<AuditedLicense>,
 }
 
 #[derive(Deserialize)]
-struct License {
+struct AuditedLicense {
     #[serde(default)]
     expression: String,
 }
 
-/// The days before its end in which a key is reported.
+/// How many days before its expiry a key is reported.
 const NOTICE: i64 = 30;
 const BOM: &str = "sbom.cdx.json";
-/// How the codes of problems with personal data begin, after the letter.
+/// The prefix of privacy diagnostic codes, after the letter.
 const PRIVACY: &str = "05";
 
-/// What the compiler says about personal data in the outputs of each environment. Errors of this kind cannot be there: they prevent the build.
+/// The compiler's privacy warnings for each environment. Privacy errors would have failed the
+/// build.
 fn privacy(
     artifact: &Artifact,
     make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
-) -> Result<Findings, ContentsError> {
-    let mut findings = Findings::default();
+) -> Result<AuditFindings, ContentsError> {
+    let mut findings = AuditFindings::default();
     let tree: Arc<dyn FileTree> = Arc::new(ArtifactTree::without_data(artifact.files()?));
     let environments: Vec<String> = Workspace::with_tree(Arc::clone(&tree), None)?
         .manifest()
@@ -85,6 +87,7 @@ fn privacy(
         .keys()
         .cloned()
         .collect();
+
     for environment in environments {
         let report =
             Workspace::with_tree(Arc::clone(&tree), Some(&environment))?.check(make_engine)?;
@@ -99,10 +102,11 @@ fn privacy(
         findings.diagnostics.extend(found);
         findings.sources.extend(report.sources);
     }
+
     Ok(findings)
 }
 
-impl Audit<'_> {
+impl SecurityAudit<'_> {
     /// `make_engine` checks the SQL of the scenarios, whose privacy is a part of the audit.
     ///
     /// # Errors
@@ -111,10 +115,11 @@ impl Audit<'_> {
         &self,
         artifact: &Artifact,
         make_engine: &dyn Fn() -> Arc<dyn SqlEngine>,
-    ) -> Result<Findings, ContentsError> {
-        let bom: Bom = serde_json::from_slice(&artifact.read(BOM)?)
+    ) -> Result<AuditFindings, ContentsError> {
+        let bom: AuditedBom = serde_json::from_slice(&artifact.read(BOM)?)
             .map_err(|error| ArtifactError::damaged(BOM, error))?;
         let mut findings = privacy(artifact, make_engine)?;
+
         match self.advisories {
             None => findings.diagnostics.push(problems::no_advisories()),
             Some(advisories) => {
@@ -133,22 +138,24 @@ impl Audit<'_> {
                 );
             }
         }
-        let mut refused: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for (licence, component) in bom
+
+        let mut rejected: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (license, component) in bom
             .components
             .iter()
-            .filter_map(|component| Some((self.refused_licence(component)?, component)))
+            .filter_map(|component| Some((self.rejected_license(component)?, component)))
         {
-            refused
-                .entry(licence)
+            rejected
+                .entry(license)
                 .or_default()
                 .push(format!("`{}` {}", component.name, component.version));
         }
         findings.diagnostics.extend(
-            refused
+            rejected
                 .iter()
-                .map(|(licence, components)| problems::licence_not_allowed(licence, components)),
+                .map(|(license, components)| problems::licence_not_allowed(license, components)),
         );
+
         for (path, bytes) in artifact.files()? {
             let mut text = String::from_utf8_lossy(&bytes).into_owned();
             let found = secrets::find(&path, &text);
@@ -166,17 +173,23 @@ impl Audit<'_> {
                     problems::unsigned_package(&package.name, package.is_artifact())
                 }));
             }
+
             if !found.is_empty() {
-                // The output shows these lines, and others may read it.
+                // Diagnostics quote these lines, and may end up in CI logs.
                 secrets::hide(&mut text, &found);
                 findings.diagnostics.extend(found);
                 findings.sources.insert(path, text.into());
             }
         }
+
         Ok(findings)
     }
 
-    fn vulnerabilities(&self, component: &Component, advisories: &Advisories) -> Vec<Diagnostic> {
+    fn vulnerabilities(
+        &self,
+        component: &AuditedComponent,
+        advisories: &AdvisoryDatabase,
+    ) -> Vec<Diagnostic> {
         let Some(purl) = component
             .purl
             .as_deref()
@@ -184,6 +197,7 @@ impl Audit<'_> {
         else {
             return Vec::new();
         };
+
         let affecting = advisories.affecting("crates.io", &component.name, &component.version);
         let open = affecting
             .into_iter()
@@ -200,8 +214,8 @@ impl Audit<'_> {
         .collect()
     }
 
-    /// The licence of code, if the policy does not allow it.
-    fn refused_licence<'c>(&self, component: &'c Component) -> Option<&'c str> {
+    /// A library's license, if the policy does not allow it.
+    fn rejected_license<'c>(&self, component: &'c AuditedComponent) -> Option<&'c str> {
         if self.policy.licenses.is_empty() || component.kind != "library" {
             return None;
         }
@@ -209,11 +223,11 @@ impl Audit<'_> {
             .licenses
             .first()
             .map_or("", |license| license.expression.as_str());
-        let is_allowed = |licence: &spdx::LicenseReq| {
-            let name = licence
+        let is_allowed = |license: &spdx::LicenseReq| {
+            let name = license
                 .license
                 .id()
-                .map_or_else(|| licence.license.to_string(), |id| id.name.to_owned());
+                .map_or_else(|| license.license.to_string(), |id| id.name.to_owned());
             self.policy.licenses.contains(&name)
         };
         let allowed =

@@ -1,4 +1,4 @@
-//! Finds secrets by the form that their issuers give them, or by the name that they are assigned to.
+//! Detects secrets by their token format, or by the name that they are assigned to.
 
 use regex::Regex;
 use runi_model::diagnostic::{Diagnostic, Place, TextRange, TextSize};
@@ -6,7 +6,7 @@ use runi_model::diagnostics::security::plain_secret;
 use runi_model::name::MANIFEST;
 use std::sync::LazyLock;
 
-/// What a secret is, and its form.
+/// A description and a pattern for each kind of secret.
 const FORMS: &[(&str, &str)] = &[
     ("a private key", r"-----BEGIN [A-Z ]*PRIVATE KEY-----"),
     ("an access key of AWS", r"\b(?:AKIA|ASIA)[0-9A-Z]{16}\b"),
@@ -40,7 +40,8 @@ static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Such as `password = …`. A value that begins like a variable, a table or a placeholder does not count as a secret.
+/// Such as `password = …`. A value that begins like a variable, a table or a placeholder does not
+/// count as a secret.
 static ASSIGNMENT: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let name = r"password|passwd|passphrase|secret|(?:secret|access|api|account)[_-]?key|(?:access|auth|api|session)[_-]?token";
     Regex::new(&format!(
@@ -49,7 +50,8 @@ static ASSIGNMENT: LazyLock<Option<Regex>> = LazyLock::new(|| {
     .ok()
 });
 
-/// The values of assignments in `Runi.toml` and in comments. Elsewhere, `password = …` computes a column.
+/// The values of assignments in `Runi.toml` and in comments. Elsewhere, `password = …` computes a
+/// column.
 fn assigned<'t>(path: &str, text: &'t str) -> impl Iterator<Item = regex::Match<'t>> {
     let is_comment = |at: usize| {
         text.get(..at)
@@ -92,7 +94,7 @@ pub(super) fn find(path: &str, text: &str) -> Vec<Diagnostic> {
         .collect()
 }
 
-/// Replaces what was found by as many `*`.
+/// Redacts each finding with the same number of `*`.
 pub(super) fn hide(text: &mut String, found: &[Diagnostic]) {
     for range in found
         .iter()

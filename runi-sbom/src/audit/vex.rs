@@ -1,23 +1,23 @@
-//! Vulnerabilities that somebody has judged, in the format of [OpenVEX](https://github.com/openvex/spec).
+//! Vulnerability assessments in [OpenVEX format](https://github.com/openvex/spec).
 
 use crate::error::ArtifactError;
 use serde::Deserialize;
 use std::path::Path;
 
-/// Why a vulnerability does not matter for a product.
+/// VEX statements that suppress vulnerabilities in an audit.
 #[derive(Debug, Default)]
-pub struct Exceptions(Vec<Statement>);
+pub struct VexExceptions(Vec<VexStatement>);
 
 #[derive(Deserialize)]
-struct Document {
-    statements: Vec<Statement>,
+struct VexDocument {
+    statements: Vec<VexStatement>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Statement {
+struct VexStatement {
     vulnerability: Vulnerability,
     #[serde(default)]
-    products: Vec<Product>,
+    products: Vec<VexProduct>,
     status: String,
     #[serde(default)]
     justification: String,
@@ -33,30 +33,30 @@ struct Vulnerability {
 }
 
 #[derive(Debug, Deserialize)]
-struct Product {
+struct VexProduct {
     #[serde(rename = "@id")]
     id: String,
 }
 
-impl Exceptions {
+impl VexExceptions {
     /// Adds the statements of a file.
     ///
     /// # Errors
     /// When it cannot be read, or is not an OpenVEX document.
     pub fn add(&mut self, path: &Path) -> Result<(), ArtifactError> {
         let bytes = std::fs::read(path).map_err(ArtifactError::io("read", path))?;
-        let document: Document = serde_json::from_slice(&bytes)
+        let document: VexDocument = serde_json::from_slice(&bytes)
             .map_err(|error| ArtifactError::damaged(path.display(), error))?;
         self.0.extend(document.statements);
         Ok(())
     }
 
-    /// Whether the last statement about a vulnerability of this crate says that it is not affected, or fixed. `names` are those of the
-    /// vulnerability.
+    /// Whether the last statement about a vulnerability of this crate says that it is not affected,
+    /// or fixed. `names` are those of the vulnerability.
     pub(super) fn silence<'n>(&self, purl: &str, names: impl Iterator<Item = &'n str>) -> bool {
         let names: Vec<&str> = names.collect();
         let without_version = purl.split('@').next().unwrap_or(purl);
-        let is_about = |statement: &&Statement| {
+        let is_about = |statement: &&VexStatement| {
             let vulnerability = &statement.vulnerability;
             let is_named = vulnerability
                 .aliases
@@ -69,10 +69,11 @@ impl Exceptions {
                     .iter()
                     .any(|product| product.id == purl || product.id == without_version)
         };
+
         let last = self.0.iter().rfind(is_about);
         last.is_some_and(|statement| match statement.status.as_str() {
             "fixed" => true,
-            // The specification demands a reason.
+            // The specification requires a justification.
             "not_affected" => {
                 !statement.justification.is_empty() || !statement.impact_statement.is_empty()
             }

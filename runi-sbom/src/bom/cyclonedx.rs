@@ -1,7 +1,7 @@
 //! Writes a [CycloneDX 1.6](https://cyclonedx.org/docs/1.6/json/) SBOM. Contracts and datasets are
 //! `data` components with an owner and a classification.
 
-use super::{Component, Inventory, Kind};
+use super::{ComponentKind, SbomComponent, SbomInventory};
 use cyclonedx_bom::errors::JsonWriteError;
 use cyclonedx_bom::models::component::Classification;
 use cyclonedx_bom::models::dependency::{Dependencies, Dependency};
@@ -13,7 +13,7 @@ use cyclonedx_bom::prelude::{self as cdx, NormalizedString, SpecVersion};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> Result<Vec<u8>, JsonWriteError> {
+pub(crate) fn document(inventory: &SbomInventory, uuid: Uuid) -> Result<Vec<u8>, JsonWriteError> {
     let mut document = to_json(bom(inventory, uuid))?;
 
     let entries = document["components"].as_array_mut().into_iter().flatten();
@@ -32,7 +32,7 @@ fn to_json(bom: cdx::Bom) -> Result<Value, JsonWriteError> {
     Ok(serde_json::from_slice(&json)?)
 }
 
-fn bom(inventory: &Inventory, uuid: Uuid) -> cdx::Bom {
+fn bom(inventory: &SbomInventory, uuid: Uuid) -> cdx::Bom {
     let version = env!("CARGO_PKG_VERSION");
     let runi = cdx::Component::new(Classification::Application, "runi", version, None);
     let metadata = cdx::Metadata {
@@ -49,7 +49,7 @@ fn bom(inventory: &Inventory, uuid: Uuid) -> cdx::Bom {
     let dependencies = inventory
         .components
         .iter()
-        .filter(|component| component.kind != Kind::Crate)
+        .filter(|component| component.kind != ComponentKind::Crate)
         .chain([&inventory.workspace])
         .map(|component| {
             let ids = inventory.dependencies.get(&component.id);
@@ -72,17 +72,20 @@ fn bom(inventory: &Inventory, uuid: Uuid) -> cdx::Bom {
     }
 }
 
-fn entry(component: &Component) -> cdx::Component {
+fn entry(component: &SbomComponent) -> cdx::Component {
     let classification = match component.kind {
-        Kind::Workspace | Kind::Engine => Classification::Application,
-        Kind::Crate | Kind::Connector | Kind::Package | Kind::Plugin => Classification::Library,
-        Kind::Contract | Kind::Dataset => Classification::Data,
+        ComponentKind::Workspace | ComponentKind::Engine => Classification::Application,
+        ComponentKind::Crate
+        | ComponentKind::Connector
+        | ComponentKind::Package
+        | ComponentKind::Plugin => Classification::Library,
+        ComponentKind::Contract | ComponentKind::Dataset => Classification::Data,
     };
     let hash = non_empty(&component.sha256).map(|digest| Hash {
         alg: HashAlgorithm::SHA_256,
         content: HashValue(digest.to_owned()),
     });
-    let license = non_empty(&component.licence).map(LicenseChoice::expression);
+    let license = non_empty(&component.license).map(LicenseChoice::expression);
     let properties: Vec<Property> = component
         .properties
         .iter()
@@ -105,10 +108,10 @@ fn entry(component: &Component) -> cdx::Component {
 ///
 /// `cyclonedx-bom` 0.9 cannot write it as the schema requires: it models the arrays `data` and
 /// `sensitiveData` as single values, and capitalizes the key `organization`.
-fn data(component: &Component) -> Option<Value> {
+fn data(component: &SbomComponent) -> Option<Value> {
     let data_type = match component.kind {
-        Kind::Contract => "definition",
-        Kind::Dataset => "dataset",
+        ComponentKind::Contract => "definition",
+        ComponentKind::Dataset => "dataset",
         _ => return None,
     };
 
@@ -139,10 +142,11 @@ mod tests {
 
     #[test]
     fn data_components_have_the_arrays_that_the_schema_requires() {
-        let mut contract = Component::new(Kind::Contract, "contract:User".to_owned(), "User");
+        let mut contract =
+            SbomComponent::new(ComponentKind::Contract, "contract:User".to_owned(), "User");
         contract.sensitive = vec!["email".to_owned(), "phone".to_owned()];
-        let inventory = Inventory {
-            workspace: Component::default(),
+        let inventory = SbomInventory {
+            workspace: SbomComponent::default(),
             created: "2026-01-01T00:00:00Z".to_owned(),
             components: vec![contract],
             dependencies: Default::default(),

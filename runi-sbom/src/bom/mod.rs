@@ -1,4 +1,5 @@
-//! What an artifact consists of: the engine with its crates and connectors, the plugins, the contracts, and the datasets that the scenarios read and write.
+//! The software bill of materials (SBOM): the engine with its crates and connectors, plugins,
+//! contracts, and the datasets that scenarios read and write.
 
 pub(crate) mod cyclonedx;
 pub(crate) mod spdx;
@@ -17,18 +18,18 @@ use std::collections::{BTreeMap, BTreeSet};
 const CRATES: &str = include_str!(concat!(env!("OUT_DIR"), "/crates.tsv"));
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Inventory {
-    pub workspace: Component,
+pub(crate) struct SbomInventory {
+    pub workspace: SbomComponent,
     /// In RFC 3339.
     pub created: String,
-    /// Without the workspace. Each is after its kind and its name.
-    pub components: Vec<Component>,
-    /// The ids of the components that a component needs, or from whose rows it is made.
+    /// Everything except the workspace, in a deterministic order.
+    pub components: Vec<SbomComponent>,
+    /// The IDs of each component's dependencies or upstream datasets.
     pub dependencies: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize)]
-pub(crate) enum Kind {
+pub(crate) enum ComponentKind {
     #[default]
     Workspace,
     /// Runi itself.
@@ -44,15 +45,15 @@ pub(crate) enum Kind {
 }
 
 #[derive(Debug, Clone, Default, Serialize)]
-pub(crate) struct Component {
+pub(crate) struct SbomComponent {
     /// Unique in the inventory.
     pub id: String,
-    pub kind: Kind,
+    pub kind: ComponentKind,
     pub name: String,
     pub version: String,
     pub description: String,
     /// An SPDX expression; empty if it is not known.
-    pub licence: String,
+    pub license: String,
     /// In hex digits; empty if it is not known.
     pub sha256: String,
     pub owner: Option<Owner>,
@@ -62,8 +63,8 @@ pub(crate) struct Component {
     pub properties: Vec<(&'static str, String)>,
 }
 
-impl Component {
-    fn new(kind: Kind, id: String, name: impl Into<String>) -> Self {
+impl SbomComponent {
+    fn new(kind: ComponentKind, id: String, name: impl Into<String>) -> Self {
         Self {
             id,
             kind,
@@ -72,9 +73,10 @@ impl Component {
         }
     }
 
-    /// The address of a crate in the form of `purl`, which vulnerability databases use.
+    /// A crate's [package URL](https://github.com/package-url/purl-spec), which vulnerability
+    /// databases use.
     pub(crate) fn purl(&self) -> Option<String> {
-        (self.kind == Kind::Crate).then(|| {
+        (self.kind == ComponentKind::Crate).then(|| {
             format!(
                 "pkg:cargo/{}@{}",
                 self.name,
@@ -83,7 +85,8 @@ impl Component {
         })
     }
 
-    /// Takes over what a contract says about its rows. Of several contracts, the first owner and the highest classification count.
+    /// Copies a contract's governance metadata. With several contracts, the first owner and the
+    /// highest classification win.
     fn described_by(&mut self, contract: &Contract) {
         self.owner = self.owner.take().or_else(|| contract.owner.clone());
         self.classification = self.classification.max(contract.classification);
@@ -108,7 +111,7 @@ impl Component {
 
 const ENGINE: &str = "runi";
 
-impl Inventory {
+impl SbomInventory {
     /// `plans` has the compiled scenarios of each environment.
     pub(crate) fn of(
         workspace: &Workspace,
@@ -116,11 +119,16 @@ impl Inventory {
         created: &str,
     ) -> Self {
         let manifest = workspace.manifest();
-        let mut root = Component::new(Kind::Workspace, "workspace".to_owned(), &manifest.name);
+        let mut root = SbomComponent::new(
+            ComponentKind::Workspace,
+            "workspace".to_owned(),
+            &manifest.name,
+        );
         root.version = manifest
             .version
             .map(|version| version.to_string())
             .unwrap_or_default();
+
         let releases = workspace.scenarios().flat_map(|(_, facts)| {
             facts
                 .releases
@@ -141,6 +149,7 @@ impl Inventory {
                 )
             })
             .collect();
+
         let mut inventory = Self {
             workspace: root,
             created: created.to_owned(),
@@ -148,9 +157,10 @@ impl Inventory {
             dependencies: BTreeMap::new(),
         };
         inventory.add_engine();
+
         for package in workspace.locked_packages() {
-            let mut found = Component::new(
-                Kind::Package,
+            let mut found = SbomComponent::new(
+                ComponentKind::Package,
                 format!("package:{}", package.name),
                 &package.name,
             );
@@ -158,7 +168,7 @@ impl Inventory {
                 .version
                 .clone()
                 .unwrap_or_else(|| package.revision.clone());
-            found.licence = package.license.as_deref().map(licence).unwrap_or_default();
+            found.license = package.license.as_deref().map(license).unwrap_or_default();
             found.properties = vec![
                 ("runi:source", package.source.clone()),
                 ("runi:revision", package.revision.clone()),
@@ -166,6 +176,7 @@ impl Inventory {
             inventory.depends("workspace", &found.id);
             inventory.components.push(found);
         }
+
         workspace
             .environment()
             .plugins
@@ -174,6 +185,7 @@ impl Inventory {
         for entry in workspace.contracts() {
             inventory.add_contract(&entry.binding, &entry.path);
         }
+
         let mut datasets = BTreeMap::new();
         for pipeline in plans.values().flatten() {
             inventory.add_datasets(pipeline, &mut datasets);
@@ -192,19 +204,23 @@ impl Inventory {
     }
 
     fn add_engine(&mut self) {
-        let mut engine = Component::new(Kind::Engine, ENGINE.to_owned(), ENGINE);
+        let mut engine = SbomComponent::new(ComponentKind::Engine, ENGINE.to_owned(), ENGINE);
         engine.version = env!("CARGO_PKG_VERSION").to_owned();
-        engine.licence = env!("CARGO_PKG_LICENSE").to_owned();
+        engine.license = env!("CARGO_PKG_LICENSE").to_owned();
         self.components.push(engine);
         self.depends("workspace", ENGINE);
         for line in CRATES.lines() {
-            let [name, version, licence_text, sha256] = line.split('\t').collect::<Vec<_>>()[..]
+            let [name, version, license_text, sha256] = line.split('\t').collect::<Vec<_>>()[..]
             else {
                 continue;
             };
-            let mut found = Component::new(Kind::Crate, format!("crate:{name}@{version}"), name);
+            let mut found = SbomComponent::new(
+                ComponentKind::Crate,
+                format!("crate:{name}@{version}"),
+                name,
+            );
             found.version = version.to_owned();
-            found.licence = licence(licence_text);
+            found.license = license(license_text);
             found.sha256 = sha256.to_owned();
             self.depends(ENGINE, &found.id);
             self.components.push(found);
@@ -213,13 +229,14 @@ impl Inventory {
 
     fn add_plugin(&mut self, installed: &Installed) {
         let plugin = &installed.plugin;
-        let mut found = Component::new(Kind::Plugin, plugin_id(plugin), &plugin.name);
+        let mut found = SbomComponent::new(ComponentKind::Plugin, plugin_id(plugin), &plugin.name);
         found.version = installed.version.clone().unwrap_or_default();
-        found.licence = installed
+        found.license = installed
             .license
             .as_deref()
-            .map(licence)
+            .map(license)
             .unwrap_or_default();
+
         let program = match &plugin.program {
             Program::Component(file) => {
                 found.sha256 = plugin
@@ -240,6 +257,7 @@ impl Inventory {
         found
             .properties
             .extend(plugin.hosts.iter().map(|host| ("runi:host", host.clone())));
+
         self.depends(
             &installed.package().map_or_else(
                 || "workspace".to_owned(),
@@ -260,17 +278,24 @@ impl Inventory {
             if !self.dependencies.contains_key(&id) {
                 self.depends(&id, ENGINE);
                 self.depends("workspace", &id);
-                let mut found =
-                    Component::new(Kind::Connector, id, format!("runi-connector-{name}"));
+                let mut found = SbomComponent::new(
+                    ComponentKind::Connector,
+                    id,
+                    format!("runi-connector-{name}"),
+                );
                 found.version = env!("CARGO_PKG_VERSION").to_owned();
-                found.licence = env!("CARGO_PKG_LICENSE").to_owned();
+                found.license = env!("CARGO_PKG_LICENSE").to_owned();
                 self.components.push(found);
             }
         }
     }
 
     fn add_contract(&mut self, ContractBinding { contract, hash }: &ContractBinding, path: &str) {
-        let mut found = Component::new(Kind::Contract, contract_id(&contract.name), &contract.name);
+        let mut found = SbomComponent::new(
+            ComponentKind::Contract,
+            contract_id(&contract.name),
+            &contract.name,
+        );
         found.version = contract
             .version
             .map(|version| version.to_string())
@@ -289,11 +314,16 @@ impl Inventory {
         self.components.push(found);
     }
 
-    fn add_datasets(&mut self, pipeline: &Pipeline, datasets: &mut BTreeMap<String, Component>) {
+    fn add_datasets(
+        &mut self,
+        pipeline: &Pipeline,
+        datasets: &mut BTreeMap<String, SbomComponent>,
+    ) {
         let mut add = |inventory: &mut Self, location: &Location, contracts: &[&Contract]| {
             let id = format!("dataset:{}", location.path);
             let found = datasets.entry(id.clone()).or_insert_with(|| {
-                let mut found = Component::new(Kind::Dataset, id.clone(), &location.path);
+                let mut found =
+                    SbomComponent::new(ComponentKind::Dataset, id.clone(), &location.path);
                 found.properties =
                     vec![("runi:format", location.format.record_format().to_string())];
                 found
@@ -309,6 +339,7 @@ impl Inventory {
             }
             id
         };
+
         let mut read = Vec::new();
         for (_, source) in pipeline.sources() {
             read.push(add(
@@ -321,13 +352,15 @@ impl Inventory {
                     .as_slice(),
             ));
         }
+
         for sink in &pipeline.sinks {
             let mut contracts: Vec<&Contract> = sink
                 .contract
                 .iter()
                 .map(|binding| &binding.contract)
                 .collect();
-            // The quarantine has no contract of its own. It gets the rows that break any of the others.
+            // The quarantine has no contract of its own. It gets the rows that break any of the
+            // others.
             if sink.route == Route::Invalid {
                 contracts.extend(all_contracts(pipeline));
             }
@@ -366,8 +399,8 @@ fn all_contracts(pipeline: &Pipeline) -> impl Iterator<Item = &Contract> {
         .map(|binding| &binding.contract)
 }
 
-/// A valid SPDX expression, or an empty text. Old crates separate licences with `/`.
-fn licence(text: &str) -> String {
+/// A valid SPDX expression, or an empty string. Old crates separate licenses with `/`.
+fn license(text: &str) -> String {
     let canonical = ::spdx::Expression::canonicalize(text)
         .ok()
         .flatten()

@@ -1,8 +1,9 @@
-//! SPDX 2.3.
+//! Writes an [SPDX 2.3](https://spdx.github.io/spdx-spec/v2.3/) SBOM.
 //!
-//! What a document has many of is a struct that borrows its texts, because a tree of JSON values is several times slower.
+//! Repeated elements are structs that borrow their strings, which is several times faster than a
+//! tree of JSON values.
 
-use super::{Component, Inventory, Kind};
+use super::{ComponentKind, SbomComponent, SbomInventory};
 use runi_model::name::slug;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ const UNKNOWN: &str = "NOASSERTION";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Document<'i> {
+struct SpdxDocument<'i> {
     spdx_version: &'static str,
     data_license: &'static str,
     #[serde(rename = "SPDXID")]
@@ -22,13 +23,13 @@ struct Document<'i> {
     name: &'i str,
     document_namespace: String,
     creation_info: Value,
-    packages: Vec<Package<'i>>,
-    relationships: Vec<Relationship>,
+    packages: Vec<SpdxPackage<'i>>,
+    relationships: Vec<SpdxRelationship>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Package<'i> {
+struct SpdxPackage<'i> {
     #[serde(rename = "SPDXID")]
     id: String,
     name: &'i str,
@@ -41,7 +42,7 @@ struct Package<'i> {
     license_declared: &'i str,
     copyright_text: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    checksums: Option<[Checksum<'i>; 1]>,
+    checksums: Option<[SpdxChecksum<'i>; 1]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     external_refs: Option<[ExternalRef; 1]>,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -50,7 +51,7 @@ struct Package<'i> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Checksum<'i> {
+struct SpdxChecksum<'i> {
     algorithm: &'static str,
     checksum_value: &'i str,
 }
@@ -65,14 +66,14 @@ struct ExternalRef {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Relationship {
+struct SpdxRelationship {
     spdx_element_id: String,
     relationship_type: &'static str,
     related_spdx_element: String,
 }
 
-pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> impl Serialize {
-    let components: Vec<&Component> = [&inventory.workspace]
+pub(crate) fn document(inventory: &SbomInventory, uuid: Uuid) -> impl Serialize {
+    let components: Vec<&SbomComponent> = [&inventory.workspace]
         .into_iter()
         .chain(&inventory.components)
         .collect();
@@ -83,7 +84,8 @@ pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> impl Serialize {
         .map(|(at, component)| (component.id.as_str(), format!("SPDXRef-{at}")))
         .collect();
     let id = |component: &str| ids.get(component).cloned().unwrap_or_default();
-    let relationship = |from, kind, to| Relationship {
+
+    let relationship = |from, kind, to| SpdxRelationship {
         spdx_element_id: from,
         relationship_type: kind,
         related_spdx_element: to,
@@ -99,7 +101,8 @@ pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> impl Serialize {
                 .map(|to| relationship(id(from), "DEPENDS_ON", id(to))),
         );
     }
-    Document {
+
+    SpdxDocument {
         spdx_version: "SPDX-2.3",
         data_license: "CC0-1.0",
         id: DOCUMENT,
@@ -117,21 +120,26 @@ pub(crate) fn document(inventory: &Inventory, uuid: Uuid) -> impl Serialize {
     }
 }
 
-fn package(component: &Component, id: String) -> Package<'_> {
+fn package(component: &SbomComponent, id: String) -> SpdxPackage<'_> {
     let supplier = match component.kind {
-        Kind::Crate => "crates.io",
-        Kind::Engine | Kind::Connector => "Runi",
-        Kind::Workspace | Kind::Package | Kind::Plugin | Kind::Contract | Kind::Dataset => {
-            component
-                .owner
-                .as_ref()
-                .map_or("unknown", |owner| &owner.name)
-        }
+        ComponentKind::Crate => "crates.io",
+        ComponentKind::Engine | ComponentKind::Connector => "Runi",
+        ComponentKind::Workspace
+        | ComponentKind::Package
+        | ComponentKind::Plugin
+        | ComponentKind::Contract
+        | ComponentKind::Dataset => component
+            .owner
+            .as_ref()
+            .map_or("unknown", |owner| &owner.name),
     };
     let purpose = match component.kind {
-        Kind::Workspace | Kind::Engine => "APPLICATION",
-        Kind::Crate | Kind::Connector | Kind::Package | Kind::Plugin => "LIBRARY",
-        Kind::Contract | Kind::Dataset => "OTHER",
+        ComponentKind::Workspace | ComponentKind::Engine => "APPLICATION",
+        ComponentKind::Crate
+        | ComponentKind::Connector
+        | ComponentKind::Package
+        | ComponentKind::Plugin => "LIBRARY",
+        ComponentKind::Contract | ComponentKind::Dataset => "OTHER",
     };
     let reference = |purl| {
         [ExternalRef {
@@ -140,6 +148,7 @@ fn package(component: &Component, id: String) -> Package<'_> {
             reference_locator: purl,
         }]
     };
+
     let mut notes: Vec<String> = component
         .properties
         .iter()
@@ -156,7 +165,8 @@ fn package(component: &Component, id: String) -> Package<'_> {
             .iter()
             .map(|field| format!("sensitive={field}")),
     );
-    Package {
+
+    SpdxPackage {
         id,
         name: &component.name,
         // A dataset has no version of its own. Its rows are those of the latest run.
@@ -170,13 +180,13 @@ fn package(component: &Component, id: String) -> Package<'_> {
         download_location: UNKNOWN,
         files_analyzed: false,
         license_concluded: UNKNOWN,
-        license_declared: if component.licence.is_empty() {
+        license_declared: if component.license.is_empty() {
             UNKNOWN
         } else {
-            &component.licence
+            &component.license
         },
         copyright_text: UNKNOWN,
-        checksums: (!component.sha256.is_empty()).then_some([Checksum {
+        checksums: (!component.sha256.is_empty()).then_some([SpdxChecksum {
             algorithm: "SHA256",
             checksum_value: &component.sha256,
         }]),

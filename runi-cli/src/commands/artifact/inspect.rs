@@ -13,7 +13,7 @@ use runi_diff::git::CodeOwners;
 use runi_diff::render::json as diff_json;
 use runi_diff::{CompareOptions, Diff, Pair};
 use runi_lang::workspace::{FileTree, MemoryTree};
-use runi_sbom::{Artifact, Reference};
+use runi_sbom::{Artifact, ArtifactReference};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -24,10 +24,10 @@ use std::sync::Arc;
 pub(crate) struct InspectArgs {
     /// Artifact to show (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
-    pub artifact: Option<Reference>,
+    pub artifact: Option<ArtifactReference>,
     /// Newer artifact to compare with
     #[arg(value_name = "OTHER")]
-    pub other: Option<Reference>,
+    pub other: Option<ArtifactReference>,
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
     pub format: DataFormat,

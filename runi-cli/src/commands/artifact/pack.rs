@@ -7,7 +7,7 @@ use crate::render::text::bytes;
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use runi_model::name::slug;
-use runi_sbom::{ArtifactError, Reference};
+use runi_sbom::{ArtifactError, ArtifactReference};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -17,7 +17,7 @@ use std::path::PathBuf;
 pub(crate) struct PackArgs {
     /// Artifact to pack (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
-    pub artifact: Option<Reference>,
+    pub artifact: Option<ArtifactReference>,
     /// File to write (default: NAME-VERSION.tar)
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,

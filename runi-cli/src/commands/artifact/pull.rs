@@ -6,7 +6,7 @@ use crate::error::{CommandError, Exit};
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use runi_model::name::slug;
-use runi_sbom::{Artifact, ArtifactError, Layout, Place, Reference};
+use runi_sbom::{Artifact, ArtifactError, ArtifactLocation, ArtifactReference, OciLayout};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 pub(crate) struct PullArgs {
     /// Artifact to copy: DIR, DIR:VERSION, DIR@sha256:DIGEST or oci://HOST/REPOSITORY
     #[arg(value_name = "ARTIFACT")]
-    pub artifact: Reference,
+    pub artifact: ArtifactReference,
     /// Target directory (default: the artifact's name)
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
@@ -27,17 +27,17 @@ pub(crate) struct PullArgs {
 
 pub(super) fn exec(args: &PullArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let reference = in_directory(&args.artifact, global);
-    let out = match (&args.out, &reference.place) {
+    let out = match (&args.out, &reference.location) {
         (Some(out), _) => global.directory().join(out),
-        (None, Place::Directory(_)) => global
+        (None, ArtifactLocation::Directory(_)) => global
             .directory()
             .join(slug(Artifact::open(&reference)?.name())),
-        (None, Place::Registry { repository, .. }) => global
+        (None, ArtifactLocation::Registry { repository, .. }) => global
             .directory()
             .join(repository.rsplit('/').next().unwrap_or(repository)),
     };
     let is_created = !out.exists();
-    let pulled = reference.pull(&Layout::create(&out)?);
+    let pulled = reference.pull(&OciLayout::create(&out)?);
     // Another command may use the directory by now. An empty layout has one file.
     let is_empty = || std::fs::read_dir(&out).is_ok_and(|entries| entries.count() == 1);
     if is_created && matches!(pulled, Err(ArtifactError::NotFound(_))) && is_empty() {
@@ -45,7 +45,10 @@ pub(super) fn exec(args: &PullArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     let (artifact, is_new) = pulled?;
     if args.format == DataFormat::Json {
-        shell.print_json(&describe(&artifact, &Place::Directory(out.clone())))?;
+        shell.print_json(&describe(
+            &artifact,
+            &ArtifactLocation::Directory(out.clone()),
+        ))?;
     }
     let word = if is_new { "Pulled" } else { "Unchanged" };
     shell.status(

@@ -5,7 +5,7 @@ use crate::cli::Global;
 use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use clap::{Args, Subcommand, ValueEnum};
-use runi_sbom::Reference;
+use runi_sbom::ArtifactReference;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SbomCommand {
@@ -20,7 +20,7 @@ pub(crate) enum SbomCommand {
 pub(crate) struct SbomExportArgs {
     /// Artifact to describe (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
-    pub artifact: Option<Reference>,
+    pub artifact: Option<ArtifactReference>,
     /// Output format
     #[arg(long, value_enum, default_value_t = SbomFormat::Cyclonedx, value_name = "FORMAT")]
     pub format: SbomFormat,

@@ -7,7 +7,7 @@ use crate::render::text::table;
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use runi_model::contract::Contract;
-use runi_sbom::{Listed, Place};
+use runi_sbom::{ArtifactLocation, PublishedWorkspace};
 use serde::Serialize;
 
 #[derive(Debug, Args)]
@@ -52,7 +52,7 @@ pub(super) fn exec(
             }
         },
     };
-    let place = registry.parse::<Place>().map_err(|reason| {
+    let place = registry.parse::<ArtifactLocation>().map_err(|reason| {
         CommandError::usage(format!("`{registry}` is not a registry: {reason}"))
     })?;
     let (mut found, mut failed) = (Vec::new(), None);
@@ -103,7 +103,7 @@ pub(super) fn exec(
     Ok(Exit::Ok)
 }
 
-fn matching(artifact: &Listed, contract: &Contract, text: &str) -> Option<Found> {
+fn matching(artifact: &PublishedWorkspace, contract: &Contract, text: &str) -> Option<Found> {
     let text = text.to_lowercase();
     let has_text = |name: &str| name.to_lowercase().contains(&text);
     let owner = contract.owner.as_ref().map(|owner| owner.name.clone());

@@ -10,7 +10,7 @@ use crate::workspace::{count_problems, engine, exit_code, print_diagnostics};
 use clap::Args;
 use runi_lang::workspace::Report;
 use runi_model::diagnostic::render;
-use runi_sbom::{Advisories, Audit, Exceptions, Reference};
+use runi_sbom::{AdvisoryDatabase, ArtifactReference, SecurityAudit, VexExceptions};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -21,7 +21,7 @@ use std::path::PathBuf;
 pub(crate) struct SecureArgs {
     /// Artifact to scan (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
-    pub artifact: Option<Reference>,
+    pub artifact: Option<ArtifactReference>,
     /// Directory of OSV advisories
     #[arg(long, value_name = "DIR", env = "RUNI_ADVISORIES")]
     pub db: Option<PathBuf>,
@@ -48,7 +48,7 @@ pub(super) fn exec(
     let advisories = args
         .db
         .as_ref()
-        .map(|path| Advisories::read(&global.directory().join(path)))
+        .map(|path| AdvisoryDatabase::read(&global.directory().join(path)))
         .transpose()?;
     if let Some(advisories) = &advisories {
         let newest = advisories
@@ -62,13 +62,13 @@ pub(super) fn exec(
             &format!("{count}, the newest of {newest} ({})", advisories.digest()),
         );
     }
-    let mut exceptions = Exceptions::default();
+    let mut exceptions = VexExceptions::default();
     for path in &args.vex {
         exceptions.add(&global.directory().join(path))?;
     }
     let settings = settings(args.policy.as_deref(), global)?;
     let policy = &settings.policy;
-    let audit = Audit {
+    let audit = SecurityAudit {
         advisories: advisories.as_ref(),
         exceptions: &exceptions,
         policy,

@@ -17,7 +17,8 @@ use runi_lang::workspace::manifest::Purpose;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
 use runi_model::name::slug;
 use runi_sbom::{
-    Artifact, Changes, Place, Provenance, Reference, Signer, TestResults, Trust, Which, verify,
+    Artifact, ArtifactLocation, ArtifactReference, ArtifactSigner, AttestedChanges, Provenance,
+    TestResults, TrustPolicy, VersionSelector, verify,
 };
 use runi_test::report::TestResult;
 
@@ -28,10 +29,10 @@ use runi_test::report::TestResult;
 pub(crate) struct SignArgs {
     /// Artifact to sign (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]
-    pub artifact: Option<Reference>,
+    pub artifact: Option<ArtifactReference>,
     /// Also attest the changes since this artifact (default: the previous version in the `[publish]` directory)
     #[arg(long, value_name = "ARTIFACT")]
-    pub against: Option<Reference>,
+    pub against: Option<ArtifactReference>,
     /// Key or workflow identity to sign with (default: the only trusted one)
     #[arg(long, value_name = "NAME")]
     pub key: Option<String>,
@@ -82,7 +83,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
     }
     if let Some(reference) = &args.artifact {
         in_directory(reference, global)
-            .place
+            .location
             .store_signatures(&artifact)?;
     }
     let count = plural(passed, "test");
@@ -105,7 +106,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
 /// Signs where an artifact comes from, and that its tests passed. Returns their number. If one does not pass, prints it and fails.
 pub(crate) fn test_and_sign(
     artifact: &Artifact,
-    key: &Signer,
+    key: &ArtifactSigner,
     global: &Global,
     shell: &Shell,
 ) -> Result<u64, CommandError> {
@@ -176,24 +177,24 @@ fn provenance() -> Provenance {
 /// The earlier version in the registry of `[publish]`, if this is a directory. Nobody has asked to use the network.
 fn published_before(
     artifact: &Artifact,
-    trust: &Trust,
+    trust: &TrustPolicy,
     global: &Global,
     shell: &Shell,
 ) -> Result<Option<Artifact>, CommandError> {
     let registry = artifact::settings(None, global)?
         .registry
-        .and_then(|registry| registry.parse::<Place>().ok());
-    let Some(registry @ Place::Directory(_)) = registry else {
+        .and_then(|registry| registry.parse::<ArtifactLocation>().ok());
+    let Some(registry @ ArtifactLocation::Directory(_)) = registry else {
         return Ok(None);
     };
-    let place = registry
+    let location = registry
         .relative_to(&workspace::root(global)?)
         .join(&slug(artifact.name()));
     // A bad registry must not prevent new signatures, because they may be what repairs it. `runi publish` refuses it.
     Ok(baseline::open(
-        &Reference {
-            place,
-            which: Which::Newest,
+        &ArtifactReference {
+            location,
+            selector: VersionSelector::Newest,
         },
         artifact,
         trust,
@@ -208,7 +209,7 @@ fn published_before(
 }
 
 /// The changes since an earlier artifact.
-fn changes(before: &Artifact, artifact: &Artifact) -> Result<Changes, CommandError> {
+fn changes(before: &Artifact, artifact: &Artifact) -> Result<AttestedChanges, CommandError> {
     let diff = compare(before, artifact, CodeOwners::default())?;
     let version = before.version().unwrap_or_default();
     let bump = diff
@@ -221,7 +222,7 @@ fn changes(before: &Artifact, artifact: &Artifact) -> Result<Changes, CommandErr
         .parsed_version()
         .map(|version| next_version(version, bump).to_string())
         .unwrap_or_default();
-    Ok(Changes {
+    Ok(AttestedChanges {
         since: version.to_owned(),
         digest: before.digest().to_string(),
         required_version: required,

@@ -8,7 +8,9 @@ use crate::workspace;
 use clap::Args;
 use runi_lang::workspace::manifest::Purpose;
 use runi_model::diagnostics::artifacts::NOT_VERIFIED;
-use runi_sbom::{Artifact, ArtifactError, Place, Reference, Trust, verify_output};
+use runi_sbom::{
+    Artifact, ArtifactError, ArtifactLocation, ArtifactReference, TrustPolicy, verify_output,
+};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -43,12 +45,12 @@ pub(super) fn exec(
     if args.bundle.is_some() {
         return Err(CommandError::ignored_flag("--bundle", "output files"));
     }
-    let reference: Reference = args
+    let reference: ArtifactReference = args
         .artifact
         .parse()
         .map_err(|reason| CommandError::usage(format!("`{}`: {reason}", args.artifact)))?;
     let reference = in_directory(&reference, global);
-    if matches!(&reference.place, Place::Directory(path) if !path.exists()) {
+    if matches!(&reference.location, ArtifactLocation::Directory(path) if !path.exists()) {
         return Err(ArtifactError::NotFound(format!(
             "there is neither a file nor an artifact `{}`",
             args.artifact
@@ -94,7 +96,7 @@ fn verify_file(
         .as_ref()
         .map(|path| global.directory().join(path));
     let root = workspace::root(global).unwrap_or_else(|_| global.directory().to_owned());
-    let trust = Trust {
+    let trust = TrustPolicy {
         purpose: Purpose::Outputs,
         ..trust(args.policy.as_deref(), global)?
     };
@@ -104,7 +106,7 @@ fn verify_file(
             (Some(&signed.key), Some(&signed.predicate))
         });
         shell.print_json(
-            &json!({ "file": args.artifact, "passed": found.is_ok(), "key": key, "run": run, "reason": found.as_ref().err() }),
+            &json!({ "file": args.artifact, "passed": found.is_ok(), "key": key, "run": run, "reason": found.as_ref().err().map(ToString::to_string) }),
         )?;
     }
     match found {

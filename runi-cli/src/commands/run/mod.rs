@@ -28,7 +28,7 @@ use runi_lang::workspace::{FileTree, Runnable};
 use runi_model::diagnostics::run::OUTPUT_REFUSED;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRun, NotRunReason, NotWritten, RunRecord, RunStatus};
-use runi_sbom::{ArtifactTree, Reference, sign_outputs};
+use runi_sbom::{ArtifactReference, ArtifactTree, sign_outputs};
 use serde_json::json;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ pub(crate) struct RunArgs {
     pub changed: Option<String>,
     /// Run a verified artifact with the data in the current directory: DIR, DIR:VERSION or DIR@sha256:DIGEST
     #[arg(long, value_name = "ARTIFACT", conflicts_with = "changed")]
-    pub artifact: Option<Reference>,
+    pub artifact: Option<ArtifactReference>,
     /// File with `[keys]` and `[policy]` for the artifact (default: the workspace's Runi.toml)
     #[arg(long, value_name = "FILE", requires = "artifact")]
     pub policy: Option<PathBuf>,

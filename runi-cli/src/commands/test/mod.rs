@@ -21,7 +21,7 @@ use clap::Args;
 use formats::TestFormat;
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostic::Diagnostic;
-use runi_sbom::{Artifact, Reference};
+use runi_sbom::{Artifact, ArtifactReference};
 use runi_test::coverage::{Coverage, Partial};
 use runi_test::partition::Partition;
 use runi_test::report::{Outcome, TestResult};
@@ -41,7 +41,7 @@ pub(crate) struct TestArgs {
     pub names: Vec<String>,
     /// Test a verified artifact instead of the workspace: DIR, DIR:VERSION or DIR@sha256:DIGEST
     #[arg(long, value_name = "ARTIFACT", conflicts_with_all = ["update", "review"])]
-    pub artifact: Option<Reference>,
+    pub artifact: Option<ArtifactReference>,
     /// File with `[keys]` and `[policy]` for the artifact (default: the workspace's Runi.toml)
     #[arg(long, value_name = "FILE", requires = "artifact")]
     pub policy: Option<PathBuf>,

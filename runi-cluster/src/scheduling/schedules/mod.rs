@@ -25,7 +25,7 @@ use crate::util::seconds_now;
 use advance::{RunsByScenario, advance};
 use prost_types::Timestamp;
 use runi_api::v1::{self as api, Run, run};
-use runi_telemetry::Work;
+use runi_telemetry::WorkSummary;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -83,7 +83,10 @@ pub(crate) async fn run(runs: RunManager) {
                 let is_stored = runs
                     .commit_runs(
                         transaction,
-                        stopped.iter().map(|run| (run, Work::default())).collect(),
+                        stopped
+                            .iter()
+                            .map(|run| (run, WorkSummary::default()))
+                            .collect(),
                     )
                     .await?;
                 for run in stopped

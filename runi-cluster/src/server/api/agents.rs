@@ -14,7 +14,7 @@ use prost::Message;
 use runi_api::MAX_JOB;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Attempt, Order, Run, order};
-use runi_telemetry::{Cause, Work};
+use runi_telemetry::{EndCause, WorkSummary};
 use std::collections::BTreeSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -254,16 +254,16 @@ impl api::agents_server::Agents for AgentsService {
             ));
         }
         // An agent of an earlier version reports neither of them.
-        let work: Work = serde_json::from_str(&work).unwrap_or_default();
+        let work: WorkSummary = serde_json::from_str(&work).unwrap_or_default();
         loop {
             let (mut run, revision) = self.own_run(attempt.as_ref(), &name).await?;
             run.record.clone_from(&record);
             let was_stopped = state == State::Cancelled && run.cancelled_by.is_empty();
             let cause = match state {
-                State::Succeeded => Cause::Success,
-                State::Cancelled if was_stopped => Cause::Lost,
-                State::Cancelled => Cause::Cancelled,
-                _ => Cause::named(&usage.cause),
+                State::Succeeded => EndCause::Success,
+                State::Cancelled if was_stopped => EndCause::Lost,
+                State::Cancelled => EndCause::Cancelled,
+                _ => EndCause::named(&usage.cause),
             };
             end_attempt(
                 &mut run,

@@ -16,7 +16,7 @@ use runi_api::v1 as api;
 use runi_api::v1::get_cost_request::Level;
 use runi_lang::workspace::Permission;
 use runi_model::scalar::Date;
-use runi_telemetry::Scenario;
+use runi_telemetry::ScenarioLabels;
 use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 
@@ -45,7 +45,7 @@ fn lines(
     barn: &Barn,
     request: &api::GetCostRequest,
     prices: &PriceList,
-    mut is_wanted: impl FnMut(&Scenario) -> bool,
+    mut is_wanted: impl FnMut(&ScenarioLabels) -> bool,
 ) -> Result<Vec<api::CostLine>, Status> {
     let mut sums: BTreeMap<CostLineKey, (String, UsageAmounts, f64)> = BTreeMap::new();
     let mut after = request.from.clone();
@@ -150,7 +150,7 @@ fn report(
     )?
     .into_values()
     .collect();
-    let is_wanted = |scenario: &Scenario| {
+    let is_wanted = |scenario: &ScenarioLabels| {
         (request.environment.is_empty() || request.environment == scenario.environment)
             && is_readable(&scenario.herd)
     };

@@ -21,7 +21,7 @@ use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Run};
 use runi_lang::workspace::Permission;
 use runi_model::diagnostics::nearest;
-use runi_telemetry::Work;
+use runi_telemetry::WorkSummary;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
@@ -485,7 +485,7 @@ pub(super) async fn cancel_run(
         }
         if cluster
             .runs
-            .commit_run(transaction, &run, Work::default())
+            .commit_run(transaction, &run, WorkSummary::default())
             .await?
         {
             if run.state() == State::Running {

@@ -26,7 +26,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::logical_expr::{Expr, ExprSchemable};
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::sql::sqlparser::ast;
-use runi_plugin::{PluginError, Problem};
+use runi_plugin::{PluginError, PluginFailure};
 use std::sync::Arc;
 
 /// The start of the run. `now()` and similar functions always return this time.
@@ -224,7 +224,7 @@ impl CompiledExpr {
 
     fn failed(&self, error: &DataFusionError) -> EngineError {
         match plugin_error(error) {
-            Some(error) if !matches!(error.problem, Problem::Refused { .. }) => {
+            Some(error) if !matches!(error.problem, PluginFailure::Rejected { .. }) => {
                 error.clone().into()
             }
             _ => EngineError::Engine {

@@ -15,7 +15,8 @@ use runi_diff::git::{CodeOwners, Repository};
 use runi_lang::workspace::manifest::{self, Requirement};
 use runi_lang::workspace::{FileTree, Report};
 use runi_sbom::{
-    Artifact, Commit, Contents, ContentsError, Origin, Provenance, Reference, Signer, SigningKey,
+    Artifact, ArtifactContents, ArtifactReference, ArtifactSigner, BuildOrigin, ContentsError,
+    Provenance, SigningKey, SourceCommit,
 };
 use std::io::Write;
 use std::path::PathBuf;
@@ -56,14 +57,14 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
             "`--subdirectory` of `runi cluster gitops add` names the directory of the workspace",
         ));
     }
-    let origin = Origin {
-        commit: Some(Commit {
+    let origin = BuildOrigin {
+        commit: Some(SourceCommit {
             id: commit.id.to_string(),
             tree: Arc::clone(&tree),
         }),
         created: commit.seconds,
     };
-    let contents = match Contents::of(&tree, &workspace::engine, &origin, now()) {
+    let contents = match ArtifactContents::of(&tree, &workspace::engine, &origin, now()) {
         Err(ContentsError::Problems {
             environment,
             errors,
@@ -87,7 +88,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
     };
     let layout = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     contents.write(layout.path())?;
-    let artifact = Artifact::open(&Reference::newest(layout.path()))?;
+    let artifact = Artifact::open(&ArtifactReference::newest(layout.path()))?;
     if artifact.name() != args.workspace {
         let message = format!(
             "the commit has the workspace `{}`, but the branch is followed for `{}`",
@@ -97,8 +98,9 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
         return Err(CommandError::problems(message));
     }
     if let Some(running) = &args.running {
-        let open =
-            |path: &PathBuf| Artifact::open(&Reference::newest(global.directory().join(path)));
+        let open = |path: &PathBuf| {
+            Artifact::open(&ArtifactReference::newest(global.directory().join(path)))
+        };
         // As in a pull request, a commit cannot appoint its own approvers.
         let parent = repository
             .resolve(&format!("{}^", commit.id))
@@ -116,7 +118,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
         )?;
     }
     let key = SigningKey::generate();
-    let (public, signer) = (key.public().to_base64(), Signer::Key(key));
+    let (public, signer) = (key.public().to_base64(), ArtifactSigner::Key(key));
     test_and_sign(&artifact, &signer, global, shell)?;
     artifact.attach(
         &Provenance {
