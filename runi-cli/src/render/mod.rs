@@ -9,7 +9,6 @@ pub(crate) mod dot;
 pub(crate) mod evidence;
 pub(crate) mod generate;
 pub(crate) mod graph;
-pub(crate) mod html;
 pub(crate) mod lineage;
 pub(crate) mod mermaid;
 pub(crate) mod plan;

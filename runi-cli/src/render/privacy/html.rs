@@ -1,66 +1,66 @@
 //! The privacy report as an HTML page.
 
 use super::{NO_FIELDS, RECORD, REMARKS, facts, rows, title};
-use crate::render::html::{escape, page};
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 use runi_lang::privacy::PrivacyReport;
-use std::fmt::Write as _;
+
+/// The page is self-contained, and may load nothing else.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 
 pub(crate) fn to_html(report: &PrivacyReport) -> String {
-    let mut out = format!(
-        "<p>Environment {}, {}</p>\n",
-        escape(&report.environment),
-        report.date
-    );
-    if report.fields.is_empty() {
-        let _ = writeln!(out, "<p>{}</p>", marked(NO_FIELDS));
-        return page(&format!("{}: privacy", report.workspace), &out);
-    }
-    let _ = writeln!(out, "<h2>{RECORD}</h2>");
-    for activity in &report.activities {
-        let _ = writeln!(out, "<h3>{}</h3>\n<dl>", escape(title(activity)));
-        for (term, text) in facts(activity) {
-            let _ = writeln!(out, "<dt>{term}</dt><dd>{}</dd>", marked(&text));
+    let heading = format!("{}: privacy", report.workspace);
+
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta http-equiv="Content-Security-Policy" content=(CONTENT_SECURITY_POLICY);
+                title { (heading) }
+                style { (PreEscaped(include_str!("report.css"))) }
+            }
+            body {
+                h1 { (heading) }
+                p { "Environment " (report.environment) ", " (report.date) }
+                @if report.fields.is_empty() { p { (marked(NO_FIELDS)) } }
+                @else { (sections(report)) }
+            }
         }
-        out.push_str("</dl>\n");
-    }
-    out.push_str("<h2>Sensitive fields</h2>\n<table>\n<tr><th>Field</th><th>Output</th><th>Column</th><th>What it shows</th></tr>\n");
-    for row in rows(report) {
-        let cells: String = row
-            .iter()
-            .map(|cell| format!("<td>{}</td>", marked(cell)))
-            .collect();
-        let _ = writeln!(out, "<tr>{cells}</tr>");
-    }
-    out.push_str("</table>\n");
-    if !report.inferences.is_empty() {
-        out.push_str("<h2>What readers may work out from which rows there are</h2>\n<ul>\n");
-        for inference in &report.inferences {
-            let _ = writeln!(
-                out,
-                "<li>{}: {}. {}.</li>",
-                escape(&inference.path),
-                marked(&inference.message),
-                marked(&inference.note)
-            );
-        }
-        out.push_str("</ul>\n");
-    }
-    for remark in REMARKS {
-        let _ = writeln!(out, "<p>{remark}</p>");
-    }
-    page(&format!("{}: privacy", report.workspace), &out)
+    };
+    page.into_string() + "\n"
 }
 
-/// Escapes text, with code instead of backticks.
-fn marked(text: &str) -> String {
-    let parts = text.split('`').enumerate();
-    parts
-        .map(|(at, part)| {
-            if at % 2 == 1 {
-                format!("<code>{}</code>", escape(part))
-            } else {
-                escape(part)
-            }
-        })
-        .collect()
+fn sections(report: &PrivacyReport) -> Markup {
+    html! {
+        h2 { (RECORD) }
+        @for activity in &report.activities {
+            h3 { (title(activity)) }
+            dl { @for (term, text) in facts(activity) { dt { (term) } dd { (marked(&text)) } } }
+        }
+
+        h2 { "Sensitive fields" }
+        table {
+            tr { th { "Field" } th { "Output" } th { "Column" } th { "What it shows" } }
+            @for row in rows(report) { tr { @for cell in &row { td { (marked(cell)) } } } }
+        }
+
+        @if !report.inferences.is_empty() {
+            h2 { "What readers may work out from which rows there are" }
+            ul { @for item in &report.inferences {
+                li { (item.path) ": " (marked(&item.message)) ". " (marked(&item.note)) "." }
+            } }
+        }
+
+        @for remark in REMARKS { p { (remark) } }
+    }
+}
+
+/// Renders text in backticks as code.
+fn marked(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
 }
