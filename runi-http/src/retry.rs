@@ -42,6 +42,16 @@ impl RetryPolicy {
         }
     }
 
+    /// The delay that follows this many earlier retries, for callers that only store a count.
+    #[must_use]
+    pub fn delay(self, retries: u32) -> Duration {
+        // Any delay has saturated after 64 doublings.
+        self.backoff()
+            .take(retries.min(64) as usize + 1)
+            .last()
+            .unwrap_or_default()
+    }
+
     /// Calls `attempt` until it succeeds, blocking the thread between calls. Its argument is the
     /// number of earlier attempts.
     ///
@@ -183,6 +193,10 @@ mod tests {
 
     #[test]
     fn delays_double_up_to_the_cap() {
+        assert_eq!(
+            [0, 1, u32::MAX].map(|retries| POLICY.delay(retries).as_millis()),
+            [700, 1400, 3000]
+        );
         assert_eq!(
             exhaust(AttemptError::transient),
             (4, vec![700, 1400, 2800, 3000])

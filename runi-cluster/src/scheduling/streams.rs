@@ -24,6 +24,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Budget, Following, Run};
+use runi_http::RetryPolicy;
 use runi_lang::workspace::herd::Herd;
 use runi_model::record::StreamRecord;
 use runi_telemetry::ScenarioLabels;
@@ -34,6 +35,8 @@ use std::time::{Duration, SystemTime};
 const BY: &str = "the cluster";
 /// The maximum restart backoff. A run that lasts this long resets the backoff.
 const MAX_BACKOFF_SECONDS: i64 = 300;
+const RESTART: RetryPolicy = RetryPolicy::exponential(Duration::from_secs(1))
+    .max_delay(Duration::from_secs(MAX_BACKOFF_SECONDS.unsigned_abs()));
 /// The shortest time from the start of a run that ends by itself to the next one. A file that it
 /// reads may be replaced all the time.
 const MIN_RESTART_INTERVAL: Duration = Duration::from_secs(5);
@@ -65,11 +68,11 @@ impl StreamService {
     /// When it starts again. `None` unless its last run has failed.
     pub(crate) fn restart(&self) -> Option<Timestamp> {
         let last = self.last.as_ref().filter(|_| self.paused_by.is_none())?;
-        let (ended, doubled) = (last.ended?, failures(last).checked_sub(1)?);
+        let (ended, retries) = (last.ended?, failures(last).checked_sub(1)?);
         Some(Timestamp {
             seconds: ended
                 .seconds
-                .saturating_add(2_i64.saturating_pow(doubled).min(MAX_BACKOFF_SECONDS)),
+                .saturating_add_unsigned(RESTART.delay(retries).as_secs()),
             ..ended
         })
     }

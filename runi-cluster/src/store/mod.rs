@@ -36,6 +36,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers, Config, Instant, ReadPolicy, SnapshotPolicy};
 use redb::ReadableDatabase;
 use runi_api::v1::{JobOutput, Run};
+use runi_http::RetryPolicy;
 use runi_model::diagnostics::cluster as codes;
 use runi_model::sql::SqlEngine;
 use runi_telemetry::{Telemetry, WorkSummary};
@@ -381,7 +382,10 @@ impl Barn {
         address: &str,
         known: &[String],
     ) -> Result<(), BarnError> {
-        let mut wait = Duration::from_millis(100);
+        let mut backoff = RetryPolicy::exponential(Duration::from_millis(100))
+            .max_delay(Duration::from_secs(5))
+            .backoff();
+        let mut wait = backoff.next_delay();
         let mut earlier = self
             .servers()
             .addresses
@@ -421,7 +425,7 @@ impl Barn {
                 }
             }
             tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(Duration::from_secs(5));
+            wait = backoff.next_delay();
         }
     }
 

@@ -25,6 +25,7 @@ use crate::store::{Barn, BarnError, Transaction};
 use command::HookError;
 use demand::{CapacityDemand, CapacityNeed, demand};
 use runi_api::v1::{self as api, Run, autoscaled_node, run};
+use runi_http::RetryPolicy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -214,12 +215,8 @@ struct ScalingBackoff {
 impl ScalingBackoff {
     fn fail(&mut self, config: &AutoscalerConfig) {
         let first = config.add_after.clamp(Duration::from_secs(1), MAX_BACKOFF);
-        self.until = Some(
-            Instant::now()
-                + first
-                    .saturating_mul(2u32.saturating_pow(self.failures))
-                    .min(MAX_BACKOFF),
-        );
+        let retry = RetryPolicy::exponential(first).max_delay(MAX_BACKOFF);
+        self.until = Some(Instant::now() + retry.delay(self.failures));
         self.failures = self.failures.saturating_add(1);
     }
 

@@ -10,6 +10,7 @@ use crate::store::Barn;
 use futures::future::BoxFuture;
 use runi_api::v1::Repository;
 use runi_api::v1::progress::State;
+use runi_http::RetryPolicy;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,9 +26,9 @@ type BuildResult = Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>>;
 
 /// How often the repository list is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a task waits after the cluster could not store its result, at first and at most.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// For a sync whose result could not be stored.
+const SYNC_RETRY: RetryPolicy =
+    RetryPolicy::exponential(Duration::from_secs(2)).max_delay(Duration::from_secs(60));
 
 /// What the tasks share.
 struct BranchSyncer {
@@ -107,11 +108,10 @@ pub(crate) async fn run(cluster: Cluster, directory: PathBuf, build: CommitBuild
                 );
                 let task = tokio::spawn(async move {
                     // Retry here, because the trigger, such as an approval, does not recur.
-                    let mut pause = INITIAL_BACKOFF;
+                    let mut backoff = SYNC_RETRY.backoff();
                     while let Err(error) = follower.sync(&key).await {
                         tracing::debug!(error = error.message(), %key, "the branch is tried again");
-                        tokio::time::sleep(pause).await;
-                        pause = MAX_BACKOFF.min(pause * 2);
+                        tokio::time::sleep(backoff.next_delay()).await;
                     }
                 });
                 looks.insert(
