@@ -1,0 +1,443 @@
+"""Concurrent DDL, restores, foreign keys and implicit casts must never lose data silently."""
+
+import contextlib
+import sqlite3
+import subprocess
+import time
+
+import pytest
+from support.workspace import PSQL, manifest, sql
+
+pytestmark = pytest.mark.fast
+
+POSTGRES = "type=postgres, connection=shop"
+TARGET = f'{POSTGRES}, table="tests.dst"'
+CASCADE_ERROR = "a foreign key with `on delete`"
+
+
+def define(workspace, *lines, fields="id int64 @required"):
+    workspace.write("contracts/item.contract", f"Contract: Item\n  {fields}\n")
+    workspace.write(
+        "features/load.dsl",
+        "Feature: load\nScenario: load\n  " + "\n  ".join(lines) + "\n",
+    )
+
+
+def source(table):
+    return f'@source({POSTGRES}, table="tests.{table}", contract=Item) as {table}'
+
+
+def ids(table="dst"):
+    return sql(f"select string_agg(id::text, ' ' order by id) from {table}")
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, "timed out"
+        time.sleep(0.05)
+
+
+@contextlib.contextmanager
+def other_session(before, after="commit", client=PSQL):
+    """Runs `before` and `after` the block on one connection."""
+    with subprocess.Popen(
+        client, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as session:
+        print(f"{before}; select 'ready';", file=session.stdin, flush=True)
+        assert "ready\n" in session.stdout
+        yield
+        session.communicate(f"{after};")
+        assert session.returncode == 0
+
+
+def run_during(workspace, statements, exit=0):
+    """Commits `statements` once the run has taken its snapshot and waits for their locks."""
+    with other_session(f"begin; {statements}"):
+        process = workspace.start("run")
+        wait_until(lambda: sql("select 1 from pg_locks where not granted"))
+    return workspace.finish(process, exit)
+
+
+def create(table):
+    return f"create table {table} as select generate_series(1, 3) as id"
+
+
+def reload(table):
+    return f"truncate {table}; insert into {table} values (1), (2), (3)"
+
+
+VIEW = f"{create('base')}; create view src as table base"
+PARTITIONED = f"{create('base')}; create table src (id int) partition by list (id); alter table src attach partition base default"
+SPARE = "create table spare (id int)"
+FILL_SPARE = "insert into spare values (1), (2), (3)"
+REWRITES = {
+    "truncate": (create("src"), reload("src")),
+    "alter type": (create("src"), "alter table src alter id type bigint"),
+    "recreate": (create("src"), f"drop table src; {create('src')}"),
+    "swap": (
+        f"{create('src')}; {SPARE}",
+        f"{FILL_SPARE}; alter table src rename to old; alter table spare rename to src",
+    ),
+    "view": (VIEW, reload("base")),
+    "replaced view": (
+        f"{VIEW}; {SPARE}",
+        f"{FILL_SPARE}; create or replace view src as table spare",
+    ),
+    "materialized view": (
+        f"{create('base')}; create materialized view src as table base",
+        "refresh materialized view src",
+    ),
+    "partition": (PARTITIONED, reload("base")),
+    "swapped partition": (
+        f"{PARTITIONED}; {SPARE}",
+        f"{FILL_SPARE}; alter table src detach partition base; alter table src attach partition spare default",
+    ),
+    "inheritance": (
+        f"{create('base')}; create table src (id int); alter table base inherit src",
+        reload("base"),
+    ),
+}
+
+
+@pytest.mark.parametrize(("setup", "rewrite"), REWRITES.values(), ids=REWRITES)
+def test_a_concurrently_rewritten_source_is_read_in_full(pg_workspace, setup, rewrite):
+    sql(setup)
+    define(pg_workspace, source("src"), f"@sink({TARGET}, contract=Item)")
+
+    run_during(pg_workspace, rewrite)
+
+    assert ids() == "1 2 3"
+
+
+def test_rolled_back_ddl_does_not_invalidate_a_snapshot(pg_workspace):
+    sql(VIEW)
+    define(pg_workspace, source("src"), f"@sink({TARGET}, contract=Item)")
+
+    with other_session("begin; select pg_current_xact_id()"):
+        sql("begin; drop table base cascade; rollback")
+        pg_workspace.run("run")
+
+    assert ids() == "1 2 3"
+
+
+def test_all_sources_move_to_the_new_snapshot(pg_workspace):
+    sql(f"{create('a')}; {create('b')}")
+    join = "@step(name=Joined)\n    @do select a.id from a join b on a.id = b.id"
+    define(
+        pg_workspace, source("a"), source("b"), join, f"@sink({TARGET}, contract=Item)"
+    )
+
+    run_during(
+        pg_workspace, "insert into a values (4); truncate b; insert into b values (4)"
+    )
+
+    assert ids() == "4"
+
+
+def test_a_rewrite_behind_a_function_fails_the_run(pg_workspace):
+    sql(
+        f"{create('base')}; {create('dst')};"
+        "create function f() returns setof base language plpgsql as 'begin return query table base; end';"
+        "create view src as select * from f()"
+    )
+    define(pg_workspace, source("src"), f"@sink({TARGET}, contract=Item)")
+
+    assert "after the run took its snapshot" in run_during(
+        pg_workspace, reload("base"), exit=4
+    )
+    assert ids() == "1 2 3"
+
+
+def test_a_downstream_run_does_not_join_the_snapshot_of_a_parallel_run(pg_workspace):
+    sql(f"{create('slow')}; {create('src')}; create table mid (id bigint)")
+    scenarios = [
+        f'Scenario: {name}\n  {source(read)}\n  @sink({POSTGRES}, table="tests.{written}", contract=Item)\n'
+        for name, read, written in [
+            ("a", "src", "mid"),
+            ("b", "mid", "dst"),
+            ("c", "slow", "other"),
+        ]
+    ]
+    define(pg_workspace)
+    pg_workspace.write("features/load.dsl", "Feature: load\n" + "".join(scenarios))
+    # Behind a view, the lock blocks only the connection that reads the rows.
+    sql("alter table slow rename to base; create view slow as table base")
+
+    with other_session("begin; lock table base"):
+        process = pg_workspace.start("run", "--jobs", "3")
+        wait_until(
+            lambda: sql("select to_regclass('dst')") or process.poll() is not None
+        )
+    pg_workspace.finish(process)
+
+    assert ids() == "1 2 3"
+
+
+def run_days(workspace, first, last, *flags, exit=0):
+    return workspace.run(
+        "run",
+        "--start",
+        f"2026-01-0{first}",
+        "--end",
+        f"2026-01-0{last}",
+        *flags,
+        exit=exit,
+    )
+
+
+def load_days(workspace, last=3, target=TARGET):
+    """Appends one row per day, whose ID is the number of the day."""
+    define(
+        workspace,
+        '@source(type=csv, path="in/${start}.csv", contract=Item) as src',
+        "@interval(day)",
+        f"@sink({target}, contract=Item, mode=append, name=dst)",
+    )
+    workspace.write_all(
+        {f"in/2026-01-0{day}.csv": f"id\n{day}\n" for day in range(1, last + 1)}
+    )
+    run_days(workspace, 1, last)
+
+
+def follow_backfill_advice(workspace, day):
+    assert "`--rerun=dst`" in run_days(workspace, day, day, "--rerun", exit=1)
+    sql(f"delete from dst where id = {day}")
+    run_days(workspace, day, day, "--rerun=dst")
+
+
+@pytest.mark.parametrize(("days", "expected"), [(3, "1 2 3 9"), (1, "1 9")])
+def test_a_backfill_after_a_restore_keeps_other_rows(pg_workspace, days, expected):
+    load_days(pg_workspace, days)
+    sql("insert into dst values (9)")
+    dump = subprocess.check_output(["pg_dump", "--format=custom"])
+    subprocess.run(
+        ["pg_restore", "--dbname=postgres", "--clean", "--single-transaction"],
+        input=dump,
+        check=True,
+    )
+
+    follow_backfill_advice(pg_workspace, 1)
+    assert ids() == expected
+
+    run_days(pg_workspace, 1, 1, "--rerun")
+    assert ids() == expected
+
+
+def test_a_backfill_keeps_rows_that_a_trigger_updated(pg_workspace):
+    sql(
+        "create table dst (id bigint, is_latest boolean default true);"
+        "create function f() returns trigger language plpgsql as 'begin update dst set is_latest = false; return null; end';"
+        "create trigger t before insert on dst execute function f()"
+    )
+    load_days(pg_workspace, 2)
+
+    follow_backfill_advice(pg_workspace, 2)
+
+    assert ids() == "1 2"
+
+
+@pytest.mark.parametrize("action", ["cascade", "set null", "set default"])
+def test_a_backfill_does_not_cascade(pg_workspace, action):
+    sql(
+        f"create table dst (id bigint primary key); create table child (id bigint references dst on delete {action})"
+    )
+    load_days(pg_workspace, 1)
+    sql("insert into child values (1)")
+
+    assert CASCADE_ERROR in run_days(pg_workspace, 1, 1, "--rerun", exit=1)
+    assert ids("child") == "1"
+
+
+def load_json(workspace, row, fields, mode="overwrite", exit=0):
+    read = '@source(type=json, path="in.jsonl", contract=Item) as src'
+    define(
+        workspace, read, f"@sink({TARGET}, contract=Item, mode={mode})", fields=fields
+    )
+    workspace.write("in.jsonl", row)
+    return workspace.run("run", exit=exit)
+
+
+@pytest.mark.parametrize(
+    "target",
+    [
+        "create view dst as table base",
+        "create table dst (id bigint); alter table base inherit dst",
+        "create table dst (id bigint) partition by list (id); alter table dst attach partition base default",
+    ],
+    ids=["view", "inheritance", "partition"],
+)
+def test_an_overwrite_does_not_cascade_from_an_underlying_table(pg_workspace, target):
+    sql(
+        "create table base (id bigint primary key); create table child (id bigint references base on delete cascade);"
+        f"insert into base values (1); insert into child values (1); {target}"
+    )
+
+    assert CASCADE_ERROR in load_json(pg_workspace, '{"id": 1}', "id int64", exit=1)
+    assert ids("child") == "1"
+
+
+def test_a_self_reference_allows_only_a_full_overwrite(pg_workspace):
+    sql(
+        "create table dst (id bigint primary key, team bigint, boss bigint references dst on delete cascade);"
+        "insert into dst values (1, 1, null), (2, 2, 1)"
+    )
+    row, fields = '{"id": 1, "team": 1}', "id int64\n  team int64 @required"
+
+    assert CASCADE_ERROR in load_json(
+        pg_workspace, row, fields, "replace, by=team", exit=1
+    )
+    assert ids() == "1 2"
+
+    load_json(pg_workspace, row, fields)
+    assert ids() == "1"
+
+
+def test_a_sqlite_backfill_does_not_cascade(workspace):
+    with contextlib.closing(
+        sqlite3.connect(workspace.root / "shop.db", isolation_level=None)
+    ) as database:
+        database.execute("create table dst (id integer primary key)")
+        database.execute(
+            "create table child (id integer references dst on delete cascade)"
+        )
+        load_days(workspace, 1, 'type=sqlite, path="shop.db", table=dst')
+        database.execute("insert into child values (1)")
+
+        assert CASCADE_ERROR in run_days(workspace, 1, 1, "--rerun", exit=1)
+        assert database.execute("select id from child").fetchall() == [(1,)]
+
+
+@pytest.fixture
+def mysql(workspace, mariadb):
+    """Points the connection `shop` at an empty database, and returns the command of its client."""
+    client = f"mariadb --no-defaults -h 127.0.0.1 -P {mariadb.port} -u tests -psecret -N --unbuffered".split()
+    query(client, "create database loss; create database loss_other")
+    workspace.write(
+        "Runi.toml", manifest("tests", f"mysql://tests@localhost:{mariadb.port}/loss")
+    )
+    workspace.env["SHOP_PASSWORD"] = "secret"
+    yield [*client, "loss"]
+    query(client, "drop database loss_other; drop database loss")
+
+
+def query(client, statements):
+    return subprocess.check_output(client, input=statements, text=True).strip()
+
+
+@pytest.mark.parametrize("child", ["child", "loss_other.child"])
+def test_a_mysql_backfill_does_not_cascade(workspace, mysql, child):
+    query(mysql, "create table dst (id bigint primary key)")
+    query(
+        mysql,
+        f"create table {child} (id bigint, foreign key (id) references loss.dst (id) on delete cascade)",
+    )
+    load_days(workspace, 1, "type=mysql, connection=shop, table=dst")
+    query(mysql, f"insert into {child} values (1)")
+
+    assert CASCADE_ERROR in run_days(workspace, 1, 1, "--rerun", exit=1)
+    assert query(mysql, f"select id from {child}") == "1"
+
+
+@pytest.mark.parametrize(
+    "rewrite",
+    [reload("src"), "alter table src modify id bigint"],
+    ids=["truncate", "alter type"],
+)
+def test_a_concurrently_rewritten_mysql_source_is_read_in_full(
+    workspace, mysql, rewrite
+):
+    query(
+        mysql, f"create table gate (id int); create table src (id int); {reload('src')}"
+    )
+    define(
+        workspace,
+        *(
+            f"@source(type=mysql, connection=shop, table={table}, contract=Item) as {table}"
+            for table in ["gate", "src"]
+        ),
+        "@step(name=Joined)\n    @do select id from gate union all select id from src",
+        '@sink(type=csv, path="out.csv")',
+    )
+
+    with other_session("lock tables gate write", "unlock tables", mysql):
+        process = workspace.start("run")
+        wait_until(lambda: "Waiting for table" in query(mysql, "show processlist"))
+        query(mysql, rewrite)
+    workspace.finish(process)
+
+    assert workspace.read("out.csv").split() == ["id", "1", "2", "3"]
+
+
+DOMAINS = "create domain code as varchar(3); create domain codes as code[]; create domain ratio as real; create domain share as ratio"
+
+
+@pytest.mark.parametrize(
+    ("field", "column", "exact", "stored", "lossy"),
+    [
+        ("list<string>", "varchar(3)[]", '["abc", null]', "{abc,NULL}", '["abcdef"]'),
+        ("list<string>", "codes", "[]", "{}", '["abcdef"]'),
+        ("list<decimal(6, 3)>", "numeric(6, 1)[]", "[1.5]", "{1.5}", "[1.25]"),
+        ("list<float64>", "real[]", "[1.5]", "{1.5}", "[20000001.25]"),
+        (
+            "list<timestamp>",
+            "date[]",
+            '["2026-01-01T00:00:00"]',
+            "{2026-01-01}",
+            '["2026-01-01T10:00:00"]',
+        ),
+        ("json", "varchar(3)[]", '["abc"]', "{abc}", '["abcdef"]'),
+        ("float64", "real", "1.5", "1.5", "20000001.25"),
+        ("int64", "double precision", "7", "7", "9007199254740993"),
+        ("decimal(20, 2)", "double precision", "0.1", "0.1", "123456789012345678.91"),
+        ("decimal(12, 2)", "share", "12345.25", "12345.25", "20000001.25"),
+    ],
+)
+def test_a_lossy_cast_is_rejected(pg_workspace, field, column, exact, stored, lossy):
+    sql(f"{DOMAINS}; create table dst (v {column})")
+    load_json(pg_workspace, f'{{"v": {exact}}}', f"v {field}")
+
+    assert "would round or shorten" in load_json(
+        pg_workspace, f'{{"v": {lossy}}}', f"v {field}", exit=1
+    )
+    assert sql("table dst") == stored
+
+
+def test_binary_elements_are_stored_as_bytes(pg_workspace):
+    sql("create table dst (v bytea[])")
+
+    load_json(pg_workspace, '{"v": ["01ff"]}', "v list<binary>")
+
+    assert sql("select v[1] from dst") == r"\x01ff"
+
+
+JSON_ELEMENTS = """'"12"', '"true"', 'null', null, '[1]', '{}'"""
+
+
+@pytest.mark.parametrize(
+    ("field", "element", "values"),
+    [
+        ("json", "jsonb", JSON_ELEMENTS),
+        ("json", "json", JSON_ELEMENTS),
+        ("string", "inet", "'10.0.0.1'"),
+        ("string", "char(3)", "'a'"),
+        ("float32", "real", "0.1"),
+    ],
+    ids=["jsonb", "json", "inet", "char", "real"],
+)
+def test_arrays_are_copied_unchanged(pg_workspace, field, element, values):
+    sql(
+        f"create table src (id int primary key, v {element}[]); create table dst (like src including all);"
+        f"insert into src values (1, array[{values}]::{element}[]), (2, null), (3, '{{}}')"
+    )
+    fields = f"@key(id)\n  id int32 @required\n  v list<{field}>"
+    define(
+        pg_workspace,
+        source("src"),
+        f"@sink({TARGET}, contract=Item, mode=merge)",
+        fields=fields,
+    )
+
+    pg_workspace.run("run")
+
+    assert sql("table dst order by id") == sql("table src order by id")
