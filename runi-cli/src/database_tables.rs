@@ -1,10 +1,11 @@
 //! Makes contracts from the tables of PostgreSQL, MySQL, SQLite, DuckDB and Snowflake.
 
 use crate::error::CommandError;
-use runi_engine::connector::{Databases, Postgres};
-use runi_engine::run::SecretOrigins;
+use runi_connectors::postgres::Postgres;
+use runi_connectors::sql::Databases;
 use runi_interop::import::{Format as ImportFormat, Input, Options, import};
 use runi_interop::{Imported, table_contracts};
+use runi_io::secret::SecretOrigins;
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{Format, Location, POSTGRES, System, TableName};
 use std::collections::BTreeMap;

@@ -2,10 +2,11 @@
 
 use runi_diff::RequestError;
 use runi_diff::git::GitError;
-use runi_engine::error::{Blame, EngineError};
+use runi_engine::EngineError;
 use runi_engine::run::UnknownSinkError;
 use runi_interop::generate::GenerateError;
 use runi_interop::{ExportError, ImportError};
+use runi_io::Blame;
 use runi_lang::select::SelectError;
 use runi_lang::workspace::OpenError;
 use runi_model::diagnostic::Diagnostic;
@@ -173,6 +174,12 @@ impl From<Blame> for Exit {
 impl From<&EngineError> for CommandError {
     fn from(error: &EngineError) -> Self {
         Self::new(error.blame().into(), error.to_string()).explained(error.code())
+    }
+}
+
+impl From<StorageError> for CommandError {
+    fn from(error: StorageError) -> Self {
+        EngineError::from(error).into()
     }
 }
 

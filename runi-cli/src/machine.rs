@@ -2,7 +2,7 @@
 
 use crate::error::{CommandError, Exit};
 use crate::shell::write_stderr;
-use runi_engine::sql::TRIAL;
+use runi_sql::TRIAL;
 use std::fmt::Display;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

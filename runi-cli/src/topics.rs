@@ -2,7 +2,7 @@
 
 use crate::error::CommandError;
 use crate::workspace;
-use runi_engine::connector::{Described, Kafka, KafkaLogin};
+use runi_connectors::kafka::{Described, Kafka, KafkaLogin};
 use runi_interop::import::{Format, Input, Options, import};
 use runi_interop::{Imported, contract_name};
 use runi_lang::workspace::{Connection, Workspace};

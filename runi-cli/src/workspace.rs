@@ -6,11 +6,14 @@ use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_engine::connector::{
-    Connectors, Databases, Login, OwnPlace, Plugins, Postgres, StoreSettings, configure_stores,
-};
-use runi_engine::run::{GivenSecret, RunOptions, SecretOrigin, SecretOrigins};
-use runi_engine::sql::DataFusionEngine;
+use runi_connectors::object::{StoreSettings, configure_stores};
+use runi_connectors::plugin::Plugins;
+use runi_connectors::postgres::Postgres;
+use runi_connectors::sql::Databases;
+use runi_connectors::{Login, file_connectors};
+use runi_engine::run::RunOptions;
+use runi_io::connector::{Connector, Connectors, OwnPlace};
+use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins};
 use runi_lang::workspace::{
     Connection, Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace,
 };
@@ -19,6 +22,7 @@ use runi_model::diagnostics::sinks::PARTIAL_ROWS;
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
 use runi_model::ir::{Format, Location, PLUGIN, POSTGRES, Pipeline, System};
 use runi_model::sql::SqlEngine;
+use runi_sql::DataFusionEngine;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -183,7 +187,7 @@ fn secret(environment: &Environment, reference: &str) -> Option<SecretOrigin> {
 pub(crate) fn run_options(workspace: &Workspace, root: &Path) -> RunOptions {
     RunOptions {
         connectors: connectors(workspace, root),
-        ..RunOptions::new(root)
+        ..RunOptions::new(root, file_connectors())
     }
 }
 
@@ -204,25 +208,17 @@ pub(crate) fn connectors(workspace: &Workspace, root: &Path) -> Connectors {
             .collect(),
         environment.clone(),
     );
-    let connectors = Connectors::default()
-        .with(
-            PLUGIN,
-            Arc::new(Plugins::new(used, root.to_path_buf(), move |reference| {
-                secret(&for_plugins, reference)
-            })),
-        )
-        .with(POSTGRES, Arc::new(databases(workspace, root)))
-        .with(
-            runi_model::ir::KAFKA,
-            Arc::new(crate::topics::brokers(workspace, root)),
-        )
+    let connectors = file_connectors()
+        .with(Connector::from(Plugins::new(
+            used,
+            root.to_path_buf(),
+            move |reference| secret(&for_plugins, reference),
+        )))
+        .with(Connector::from(databases(workspace, root)))
+        .with(Connector::from(crate::topics::brokers(workspace, root)))
+        .with(Connector::from(other_databases(workspace, root)))
         .with_secrets(root, move |reference| secret(&environment, reference));
-    let others = Arc::new(other_databases(workspace, root));
-    let connectors = System::ALL
-        .into_iter()
-        .fold(connectors, |connectors, system| {
-            connectors.with(system.name(), others.clone())
-        });
+
     match own_place(workspace) {
         Some(place) => connectors.with_outputs(place),
         None => connectors,

@@ -1,13 +1,14 @@
 //! Reads an output again, and decrypts the fields with `@mask(encrypt)`.
 
-use crate::connector::Connectors;
 use crate::error::EngineError;
 use crate::mask::{EncryptionKey, decrypt};
-use crate::rows::Rows;
-use crate::source::{Decoded, Drift, OpenSource, Piece, ReadOptions, SourceSpec};
 use arrow::array::{ArrayRef, AsArray, RecordBatch, StringViewArray};
 use arrow::json::WriterBuilder;
 use arrow::json::writer::LineDelimited;
+use runi_io::StorageError;
+use runi_io::connector::Connectors;
+use runi_io::rows::Rows;
+use runi_io::source::{Decoded, Drift, OpenSource, Piece, ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, Mask};
 use std::sync::Arc;
 
@@ -55,14 +56,14 @@ impl<'a> Decryption<'a> {
     /// The next rows as JSON lines. `None` at the end.
     ///
     /// # Errors
-    /// [`EngineError::Unreadable`] for a value that cannot be decrypted, and [`EngineError::BadInput`] for a record that no sink with this
+    /// [`EngineError::Unreadable`] for a value that cannot be decrypted, and [`StorageError::BadInput`] for a record that no sink with this
     /// contract writes.
     pub fn next_lines(&mut self) -> Result<Option<String>, EngineError> {
         loop {
             let Some(piece) = &mut self.piece else {
                 self.piece = self.source.reader.next()?;
                 if self.piece.is_none() {
-                    return self.source.reader.check_unchanged().map(|()| None);
+                    return Ok(self.source.reader.check_unchanged().map(|()| None)?);
                 }
                 continue;
             };
@@ -75,10 +76,12 @@ impl<'a> Decryption<'a> {
 
     fn lines(&self, decoded: &Decoded) -> Result<String, EngineError> {
         let rows = &decoded.rows;
-        let bad = |file: &str, record: u64, why: &str| EngineError::BadInput {
-            source_name: self.name.to_owned(),
-            file: file.to_owned(),
-            message: format!("was not written under this contract: record {record} {why}"),
+        let bad = |file: &str, record: u64, why: &str| {
+            EngineError::Storage(StorageError::BadInput {
+                source_name: self.name.to_owned(),
+                file: file.to_owned(),
+                message: format!("was not written under this contract: record {record} {why}"),
+            })
         };
         if let Some(record) = decoded.malformed.first() {
             return Err(bad(&record.file, record.number, &record.error));
@@ -106,7 +109,7 @@ impl<'a> Decryption<'a> {
         let mut lines = Vec::new();
         let mut writer = WriterBuilder::new()
             .with_explicit_nulls(true)
-            .with_encoder_factory(crate::json::encoders())
+            .with_encoder_factory(runi_io::json::encoders())
             .build::<_, LineDelimited>(&mut lines);
         batch
             .and_then(|batch| writer.write(&batch))

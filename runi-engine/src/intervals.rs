@@ -3,24 +3,16 @@
 //! A run that has published an interval leaves a note beside each of its outputs. So every machine finds the same intervals missing, and those of
 //! a deleted table are missing again. Before a done interval runs again, another note takes the first one back. If a run is killed before its notes, the interval runs again, which adds no row twice.
 
-use crate::connector::Target;
 use crate::error::EngineError;
 use crate::run::{RunOptions, scenario_digest, series};
+use runi_io::StorageError;
+use runi_io::connector::{Done, Target, parse};
 use runi_model::interval::Interval;
 use runi_model::ir::{Format, Location, Pipeline, Route, SinkNode};
 use std::collections::BTreeMap;
 
 /// Stands in place of the code in a note that takes another one back. It sorts after each code.
 const UNDONE: &str = "undone";
-
-/// The run that has processed an interval.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Done {
-    /// It sorts by time.
-    pub run_id: String,
-    /// See [`Notes::code`].
-    pub code: String,
-}
 
 /// The notes of a scenario with `@interval`.
 #[derive(Debug)]
@@ -81,16 +73,12 @@ impl<'a> Notes<'a> {
     pub fn read(&self) -> Result<BTreeMap<Interval, Done>, EngineError> {
         let mut common: Option<BTreeMap<Interval, Done>> = None;
         for target in self.targets() {
-            let notes = self
-                .options
-                .connectors
-                .get(target.location)?
-                .notes(&target)?;
-            if target.location.format == Format::Delta
-                && !notes.is_empty()
-                && !self.options.rerun.is_requested()
-            {
-                crate::sink::check_restores(&target)?;
+            let Some(store) = self.options.connectors.get(target.location)?.markers() else {
+                return Ok(BTreeMap::new());
+            };
+            let notes = store.markers(&target)?;
+            if !notes.is_empty() && !self.options.rerun.is_requested() {
+                store.verify_markers(&target)?;
             }
             let mut found: Vec<(Interval, Done)> =
                 notes.iter().filter_map(|note| parse(note)).collect();
@@ -116,7 +104,7 @@ impl<'a> Notes<'a> {
     /// # Errors
     /// When the place of an output cannot be written.
     pub fn take_back(&self, interval: Interval, done: &Done) -> Result<(), EngineError> {
-        self.write(&format!("{interval}_{}_{UNDONE}", done.run_id))
+        Ok(self.write(&format!("{interval}_{}_{UNDONE}", done.run_id))?)
     }
 
     /// Notes that a run has published an interval.
@@ -125,21 +113,21 @@ impl<'a> Notes<'a> {
     /// When the place of an output cannot be written.
     pub fn add(&self, interval: &str, run_id: &str) -> Result<(), EngineError> {
         self.write(&format!("{interval}_{run_id}_{}", self.code))
-            .map_err(|error| EngineError::NotLogged {
+            .map_err(|error| EngineError::Storage(StorageError::NotLogged {
                 done: "the outputs of the run are published",
                 what: "the note of its interval",
                 next: "the interval counts as missing, and adds no row twice when it runs again",
                 error: Box::new(error),
-            })
+            }))
     }
 
-    fn write(&self, note: &str) -> Result<(), EngineError> {
-        self.targets().try_for_each(|target| {
-            self.options
-                .connectors
-                .get(target.location)?
-                .add_note(&target, note)
-        })
+    fn write(&self, marker: &str) -> Result<(), StorageError> {
+        for target in self.targets() {
+            if let Some(store) = self.options.connectors.get(target.location)?.markers() {
+                store.add_marker(&target, marker)?;
+            }
+        }
+        Ok(())
     }
 
     fn targets(&self) -> impl Iterator<Item = Target<'_>> {
@@ -163,19 +151,4 @@ fn place(sink: &SinkNode, location: Location) -> Location {
         .and_then(|at| fixed.get(..=at))
         .unwrap_or("./");
     Location::new(directory, location.format.clone())
-}
-
-pub(crate) fn parse(note: &str) -> Option<(Interval, Done)> {
-    let (interval, rest) = note.split_once('_')?;
-    let (run_id, code) = rest.split_once('_')?;
-    let is_plain = rest
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    is_plain.then_some((
-        interval.parse().ok()?,
-        Done {
-            run_id: run_id.to_owned(),
-            code: code.to_owned(),
-        },
-    ))
 }

@@ -21,42 +21,18 @@
 //!
 //! `run` runs one pipeline. `runner` runs several pipelines that may read each other's outputs. `run::follow` runs a stream.
 
-pub mod alerts;
-mod batches;
-mod blocking;
-mod calendar;
-mod column_statistics;
-mod compact;
-pub mod connector;
 pub mod decrypt;
-mod deletion_vector;
-mod delta;
 pub mod erase;
-pub mod error;
-mod file_key;
-mod hive;
-pub mod int96;
+mod error;
 pub mod intervals;
-pub mod json;
 pub mod mask;
-mod plugin;
 mod probe;
 pub mod quarantine;
-pub mod record;
 pub mod replay;
-pub mod rows;
 pub mod rules;
 pub mod run;
 pub mod runner;
-mod sealed;
-pub mod sink;
-pub mod source;
-pub mod sql;
 pub mod steps;
 
-use runi_model::lock;
-
-/// The form of all digests in records and journals: `blake3:` and 64 hexadecimal digits.
-fn digest(hash: blake3::Hash) -> String {
-    format!("blake3:{}", hash.to_hex())
-}
+pub use error::EngineError;
+pub use probe::SourceProbe;

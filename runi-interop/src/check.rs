@@ -5,7 +5,6 @@
 
 use crate::import::Input;
 use crate::{ImportError, Imported, Loss};
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::ast::{ItemSpans, StepDef};
 use runi_lang::check::{ContractEntry, StepEntry, StepKey, WorkspaceLookup, check_contract};
 use runi_lang::syntax::write::{self, UnwritablePart};
@@ -15,6 +14,7 @@ use runi_model::contract::{Contract, Field};
 use runi_model::diagnostic::{At, Diagnostic, Place};
 use runi_model::diagnostics::interop::unwritable;
 use runi_model::diagnostics::names::UNKNOWN_CONTRACT;
+use runi_sql::DataFusionEngine;
 use std::sync::Arc;
 
 /// A workspace without other files.

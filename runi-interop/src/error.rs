@@ -1,6 +1,6 @@
 //! Errors of imports and exports.
 
-use runi_engine::error::EngineError;
+use runi_io::StorageError;
 use runi_model::diagnostic::{Code, Diagnostic};
 use runi_model::diagnostics::interop;
 use runi_model::error::MissingFeature;
@@ -37,7 +37,7 @@ pub enum ImportError {
     },
     /// A sample could not be read.
     #[error(transparent)]
-    Sample(#[from] EngineError),
+    Sample(#[from] StorageError),
     /// This build has no importer for the format.
     #[error(transparent)]
     MissingFeature(#[from] MissingFeature),

@@ -6,7 +6,6 @@
 use crate::catalog::{Catalog, CatalogColumns, CatalogTable, HIDDEN, ancestors};
 use crate::error::Error;
 use crate::select::{SelectBuilder, SelectOrder};
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::syntax::write;
 use runi_lang::workspace::plugin::Installed;
 use runi_lang::workspace::{MemoryTree, Workspace};
@@ -14,6 +13,7 @@ use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::ir::{Node, NodeId, NodeKind, Origin, Pipeline, QueryNode};
 use runi_model::sql::{Bindings, SqlEngine, quote_name};
 use runi_model::types::DataType;
+use runi_sql::DataFusionEngine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;

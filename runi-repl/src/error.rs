@@ -1,6 +1,7 @@
 //! Why a line has no result.
 
-use runi_engine::error::{Blame, EngineError};
+use runi_engine::EngineError;
+use runi_io::Blame;
 use runi_lang::workspace::OpenError;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::nearest;

@@ -3,11 +3,13 @@
 use crate::chain::ChainPlan;
 use crate::error::Error;
 use arrow::array::RecordBatch;
-use runi_engine::connector::{Connector, Sink};
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, run};
-use runi_engine::sink::{Batch, Ending, Published, SinkSpec, Staged, StagedOutput};
-use runi_engine::source::{OpenSource, ReadOptions, SourceSpec};
+use runi_io::StorageError;
+use runi_io::connector::{Connector, DeliveryGuarantee};
+use runi_io::sink::TransactionalSink;
+use runi_io::sink::{Batch, Ending, Published, Sink, SinkSpec, Staged, StagedOutput};
+use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
 use runi_model::ir::{Format, Location};
 use runi_model::record::RunRecord;
 use runi_model::schema::Column;
@@ -15,7 +17,8 @@ use runi_model::types::DataType;
 use runi_test::table::{TestRow, TestTable};
 use runi_test::view;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -87,10 +90,10 @@ pub(crate) fn find(
         interrupt: Arc::default(),
     };
     let options = RunOptions {
-        connectors: options
-            .connectors
-            .clone()
-            .with(SCHEME, Arc::new(collector.clone())),
+        connectors: options.connectors.clone().with(
+            Connector::new(SCHEME, |location| location.scheme() == Some(SCHEME))
+                .with_sink(Arc::new(collector.clone()), DeliveryGuarantee::ExactlyOnce),
+        ),
         interrupt: Arc::clone(&collector.interrupt),
         // With several workers, the same line would show other rows each time.
         workers: Some(1),
@@ -155,26 +158,22 @@ impl RowCollector {
     }
 }
 
-impl Connector for RowCollector {
-    fn read(&self, spec: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, EngineError> {
-        Err(EngineError::NoConnector {
-            path: spec.location.path.clone(),
-        })
-    }
+impl TransactionalSink for RowCollector {
+    type Prepared = ();
 
-    fn write(&self, _: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
+    fn begin(&self, _: &SinkSpec<'_>) -> Result<Box<dyn Sink<()>>, StorageError> {
         Ok(Box::new(self.clone()))
     }
 
-    fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        plans.iter().map(|_| Ok(Ending::Published)).collect()
+    fn commit(&self, prepared: Vec<()>) -> Vec<Result<Ending, StorageError>> {
+        prepared.iter().map(|()| Ok(Ending::Published)).collect()
     }
 }
 
-impl Sink for RowCollector {
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
+impl Sink<()> for RowCollector {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         let table = TestTable::from_batches(&batch.schema(), std::slice::from_ref(batch)).map_err(
-            |error| EngineError::Engine {
+            |error| StorageError::Engine {
                 context: "cannot show the rows".to_owned(),
                 message: error.to_string(),
             },
@@ -208,12 +207,12 @@ impl Sink for RowCollector {
         Ok(())
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
+    fn finish(self: Box<Self>) -> Result<Staged<()>, StorageError> {
         Ok(self)
     }
 }
 
-impl StagedOutput for RowCollector {
+impl StagedOutput<()> for RowCollector {
     fn published(&self) -> Published {
         Published {
             path: PathBuf::from(SCHEME),
@@ -224,9 +223,9 @@ impl StagedOutput for RowCollector {
     }
 
     /// Only a run without errors gets here. Nothing has to be published, so it ends before it writes a journal.
-    fn prepare(&mut self, _: &Batch) -> Result<serde_json::Value, EngineError> {
+    fn prepare(&mut self, _: &Batch) -> Result<(), StorageError> {
         self.found().is_done = true;
-        Err(EngineError::Interrupted)
+        Err(StorageError::Interrupted)
     }
 
     fn keep(&mut self, _: bool) {}

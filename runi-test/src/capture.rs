@@ -6,8 +6,10 @@ use crate::pipelines;
 use crate::report::QuarantinedRow;
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{DataType, SchemaRef};
-use runi_engine::error::EngineError;
-use runi_engine::run::{RunOptions, SecretOrigin};
+use runi_connectors::file_connectors;
+use runi_engine::EngineError;
+use runi_engine::run::RunOptions;
+use runi_io::secret::SecretOrigin;
 use runi_model::ir::{Format, Location, NodeId, NodeKind, Pipeline, Route, SinkNode, WriteMode};
 use runi_model::record::RunRecord;
 use std::collections::{BTreeMap, BTreeSet};
@@ -203,7 +205,7 @@ pub fn capture(pipeline: &Pipeline, inputs: &TestInputs) -> Result<CapturedRun, 
     pipeline.asserts.clear();
     pipeline.alerts.clear();
 
-    let mut options = RunOptions::new(root);
+    let mut options = RunOptions::new(root, file_connectors());
     options.workers = Some(1);
     options.recorded = false;
     options.secrets = pipeline

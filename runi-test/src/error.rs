@@ -6,7 +6,7 @@ use crate::report::Outcome;
 use crate::synthetic;
 use crate::table::TableError;
 use arrow::error::ArrowError;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::goldens::{REPEATED_KEY, UNREADABLE};
 use runi_model::diagnostics::names::UNKNOWN_COLUMN;

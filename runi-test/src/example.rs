@@ -11,7 +11,7 @@ use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::datatypes::{
     DataType as ArrowType, Field as ArrowField, Schema as ArrowSchema, SchemaRef,
 };
-use runi_engine::source::plain;
+use runi_formats::plain;
 use runi_lang::ast::{
     self, ArgValue, ExamplesBlock, FeatureFile, ModuleTag, ParamType, ScenarioDef, SinkRoute,
     SinkTag, Spanned, StepBody, StepDef, StepUse, TagArg, TagArgs,

@@ -19,7 +19,7 @@ use crate::table::{TableError, TestRow, TestTable, extension};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use output::{GoldenOutput, output};
-use runi_engine::source::shapes::detect_text;
+use runi_formats::shapes::detect_text;
 use runi_model::diagnostics::goldens::{EMPTY, MISSING, OTHER_SCHEMA, REPEATED_KEY, UNREADABLE};
 use runi_model::ir::{
     Compression, Csv, Format, GoldenMode, GoldenNode, Location, Pipeline, SinkNode,

@@ -4,7 +4,7 @@ use crate::capture::CaptureError;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use arrow::ipc::reader::FileReader;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, run};
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
@@ -83,8 +83,7 @@ pub(crate) fn read_output(path: &Path) -> Result<(SchemaRef, Vec<RecordBatch>), 
     let reader =
         FileReader::try_new(file, None).map_err(EngineError::engine("reading a captured sink"))?;
     let restored = |batch: &RecordBatch| {
-        runi_engine::json::restored_rows(batch)
-            .map_err(EngineError::engine("reading a captured sink"))
+        runi_io::json::restored_rows(batch).map_err(EngineError::engine("reading a captured sink"))
     };
     let schema = restored(&RecordBatch::new_empty(reader.schema()))?.schema();
     let (mut batches, mut bytes, mut values) = (Vec::new(), 0, 0);

@@ -1,12 +1,12 @@
 //! The rules of contracts: their names, and their compiled form.
 
 use arrow::datatypes::SchemaRef;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_engine::rules::ContractRules;
-use runi_engine::source::contract_schema;
-use runi_engine::sql::{DataFusionEngine, RunClock};
+use runi_io::source::contract_schema;
 use runi_model::contract::{Contract, Key};
 use runi_model::sql::Bindings;
+use runi_sql::{DataFusionEngine, RunClock};
 
 /// The rules as the engine checks them, and the columns that they expect.
 pub(crate) fn compile_rules(
@@ -15,7 +15,7 @@ pub(crate) fn compile_rules(
 ) -> Result<(SchemaRef, ContractRules), EngineError> {
     let schema = contract_schema(contract);
     let rules = ContractRules::compile(contract, &schema, &mut |sql| {
-        DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)
+        Ok(DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)?)
     })?;
     Ok((schema, rules))
 }

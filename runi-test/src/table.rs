@@ -3,8 +3,8 @@
 use crate::error::TestError;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Schema, SchemaRef};
-use runi_engine::json::{has_json, is_json};
-use runi_engine::source::plain;
+use runi_formats::plain;
+use runi_io::json::{has_json, is_json};
 use runi_model::diagnostics::goldens::UNREADABLE;
 use runi_model::ir::{Csv, Format};
 use runi_model::text::plural;

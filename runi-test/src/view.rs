@@ -7,8 +7,9 @@ use crate::table::TestTable;
 use arrow::error::ArrowError;
 use arrow::ipc::reader::FileReader;
 use arrow::ipc::writer::FileWriter;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, run};
+use runi_io::StorageError;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::ir::{Format, Location, Node, NodeId, NodeKind, Pipeline, QueryNode};
@@ -200,11 +201,11 @@ fn write(
         let message =
             "has malformed records, so something else has written it; run the scenario again"
                 .to_owned();
-        return Err(EngineError::BadInput {
+        return Err(EngineError::Storage(StorageError::BadInput {
             source_name: node.name.clone(),
             file: source.location.path.clone(),
             message,
-        });
+        }));
     }
 
     Ok((dir, file.path.into()))

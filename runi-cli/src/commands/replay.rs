@@ -12,7 +12,7 @@ use runi_api::MAX_JOB;
 use runi_api::v1::replay::Action;
 use runi_api::v1::{self as api, StartJobRequest};
 use runi_engine::replay::{Replay, Replayed, Waiting};
-use runi_engine::source::plain::{JsonRecord, json_records};
+use runi_formats::plain::{JsonRecord, json_records};
 use runi_model::ir::Pipeline;
 use runi_model::record::RunRecord;
 use serde_json::json;

@@ -9,8 +9,10 @@ use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
-use runi_engine::sink::{Claims, FormatWriter, SinkSpec};
-use runi_engine::source::SourceSpec;
+use runi_formats::FormatWriter;
+use runi_io::commit::Claims;
+use runi_io::sink::SinkSpec;
+use runi_io::source::SourceSpec;
 use runi_lang::workspace::Workspace;
 use runi_model::glob;
 use runi_model::ir::{Location, WriteMode};
@@ -117,15 +119,7 @@ pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<E
             ))
             .hint("write to a file that `--like` does not read"));
         }
-        let source = SourceSpec {
-            name: file,
-            location: &location,
-            contract: None,
-            root: &root,
-            read_before: None,
-            needed: &[],
-            key: None,
-        };
+        let source = SourceSpec::of(file, &location, None, &root);
         for entry in contract::select(&workspace, &report, Some(name))? {
             let profile = Profile::learn(
                 &entry.binding.contract,

@@ -2,8 +2,8 @@
 
 use crate::artifacts::{User, production, published, sha256, text, workspace};
 use crate::support::{Space, git};
-use runi_engine::sql::DataFusionEngine;
 use runi_sbom::{Artifact, ArtifactReference, check_plans};
+use runi_sql::DataFusionEngine;
 use serde_json::Value;
 use std::fs;
 use std::sync::Arc;

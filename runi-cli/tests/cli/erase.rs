@@ -144,10 +144,13 @@ fn a_person_is_removed_under_masks_and_through_keys_and_nobody_else() {
     // The table gets an old version.
     space.runi(&["run", "customers"]).exits(0);
     let before = space.contents("out");
-    let preview = space.runi(&["privacy", "erase", ANN]).exits(1).stdout_has(&[
-        "in/customers.csv: Runi does not change sources",
-        "out/shifted.csv: it has `id`",
-    ]);
+    let preview = space
+        .runi(&["privacy", "erase", ANN])
+        .exits(1)
+        .stdout_has(&[
+            "in/customers.csv: Runi does not change sources",
+            "out/shifted.csv: it has `id`",
+        ]);
     assert!(!preview.stdout.contains("ann@"));
     assert_eq!(space.contents("out"), before);
     assert!(!files_with(&space, "out/customers/_delta_log", "\"ann@").is_empty());
@@ -257,7 +260,12 @@ fn a_checkpoint_that_a_killed_erasure_has_left_is_deleted_and_later_ones_stay() 
     assert!(!space.exists(&checkpoint(9)));
 
     space.runi(&["run", "customers"]).exits(0);
-    space.runi(&["privacy", "erase", "Customer.email=nobody@example.com", "--yes"]);
+    space.runi(&[
+        "privacy",
+        "erase",
+        "Customer.email=nobody@example.com",
+        "--yes",
+    ]);
     assert!(space.exists(&checkpoint(10)));
 }
 
@@ -310,7 +318,12 @@ fn readers_of_a_changed_output_add_no_row_twice() {
         ])
         .exits(0);
     space.write("in/customers.csv", "id,email,age,invited_by\n");
-    let zed = ["privacy", "erase", "Customer.email=zed@example.com", "--yes"];
+    let zed = [
+        "privacy",
+        "erase",
+        "Customer.email=zed@example.com",
+        "--yes",
+    ];
     space.runi(&zed).exits(1).stdout_has(&[
         "run `runi run read-versions`",
         "out/customers: its rows stay",
@@ -342,7 +355,14 @@ fn rows_that_may_be_of_other_people_stay() {
         .stderr_has(&["may be several people; nothing was erased"]);
 
     let done = space
-        .runi(&["privacy", "erase", "Customer.id=007", "--yes", "--format", "json"])
+        .runi(&[
+            "privacy",
+            "erase",
+            "Customer.id=007",
+            "--yes",
+            "--format",
+            "json",
+        ])
         .exits(1);
     assert_eq!(column(&space, "out/all.csv", "id"), ["6"]);
     assert_eq!(place(&done, "out/all.csv")["found"]["shared_rows"], 1);
@@ -354,7 +374,14 @@ fn rows_that_may_be_of_other_people_stay() {
     );
     assert_eq!(column(&space, "out/orders", "order_id"), ["1", "5", "7"]);
     space
-        .runi(&["privacy", "erase", "Customer.id=7", "--yes", "--with", "Order"])
+        .runi(&[
+            "privacy",
+            "erase",
+            "Customer.id=7",
+            "--yes",
+            "--with",
+            "Order",
+        ])
         .exits(1);
     assert_eq!(column(&space, "out/orders", "order_id"), ["7"]);
 }
@@ -752,7 +779,12 @@ fn a_record_that_a_check_of_a_query_has_quarantined_is_removed() {
     ));
     assert_eq!(files_with(&space, ".runi/quarantine", "Pick:then").len(), 1);
     space
-        .runi(&["privacy", "erase", "Customer.email=zed@example.com", "--yes"])
+        .runi(&[
+            "privacy",
+            "erase",
+            "Customer.email=zed@example.com",
+            "--yes",
+        ])
         .exits(0);
     assert_eq!(files_with(&space, ".runi/quarantine", "Pick:then"), [""; 0]);
 }

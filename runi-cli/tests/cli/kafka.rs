@@ -6,9 +6,9 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseProducer, BaseRecord, DefaultProducerContext, Producer};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
-use runi_engine::connector::{Connector, Kafka, KafkaLogin, Log, Offsets};
-use runi_engine::error::EngineError;
-use runi_engine::source::{ReadOptions, SourceSpec};
+use runi_connectors::kafka::{Kafka, KafkaLogin};
+use runi_engine::EngineError;
+use runi_io::source::{Log, Offsets, ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, Field};
 use runi_model::ir::{Brokers, MessageFormat, Topic};
 use runi_model::types::DataType;
@@ -325,15 +325,7 @@ fn ranges_end_at_gaps() {
         space.root().to_owned(),
     );
     let (contract, root) = (Some(&contract), space.root());
-    let spec = SourceSpec {
-        name: "orders",
-        location: &location,
-        contract,
-        root,
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
+    let spec = SourceSpec::of("orders", &location, contract, root);
     let read = |log: &dyn Log, offsets: Offsets| -> Result<Vec<(i32, u64)>, EngineError> {
         let (source, mut found) = (
             log.read(

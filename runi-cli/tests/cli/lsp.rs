@@ -1,9 +1,9 @@
 //! The language server with bad input, failing and slow work, and many files. `tests/oracles/editors` tests what it answers.
 
 use crate::support::Space;
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::ide::{Functions, Settings};
 use runi_lsp::{Host, Outcome, Task};
+use runi_sql::DataFusionEngine;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, PipeReader, PipeWriter, Read, Write};
 use std::sync::{Arc, Mutex, mpsc};

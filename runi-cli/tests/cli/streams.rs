@@ -11,11 +11,11 @@ mod watermarks;
 
 use crate::support::Space;
 use log::Topic;
-use runi_engine::connector::Connectors;
+use runi_connectors::file_connectors;
 use runi_engine::run::RunOptions;
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{NodeKind, Pipeline};
+use runi_sql::DataFusionEngine;
 use std::sync::Arc;
 
 const EVENT: &str = "Contract: Event
@@ -96,12 +96,12 @@ fn with_logs(space: &Space) -> Pipeline {
 }
 
 fn options(space: &Space, events: &Topic, others: &Topic) -> RunOptions {
-    let connectors = Connectors::default()
-        .with("events", Arc::new(events.clone()))
-        .with("others", Arc::new(others.clone()));
+    let connectors = file_connectors()
+        .with(events.connector("events", |location| location.scheme() == Some("events")))
+        .with(others.connector("others", |location| location.scheme() == Some("others")));
     RunOptions {
         connectors,
-        ..RunOptions::new(space.root())
+        ..RunOptions::new(space.root(), file_connectors())
     }
 }
 

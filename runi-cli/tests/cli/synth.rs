@@ -1,8 +1,8 @@
 //! `runi synth`. `tests/oracles/synthetic` lets other programs check the rows of the same contracts.
 
 use crate::support::Space;
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::Workspace;
+use runi_sql::DataFusionEngine;
 use runi_test::synth::{Generator, Options};
 use std::collections::{BTreeSet, HashSet};
 use std::fmt::Write;

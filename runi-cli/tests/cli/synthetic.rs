@@ -1,9 +1,9 @@
 //! `@synthetic`, and what the generator does for rules over several fields and for sensitive categories.
 
 use crate::support::Space;
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{NodeKind, Pipeline};
+use runi_sql::DataFusionEngine;
 use runi_test::report::Outcome;
 use runi_test::suite::{Selection, Suite};
 use runi_test::synth::{Generator, Options};

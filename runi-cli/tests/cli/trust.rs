@@ -18,7 +18,7 @@ fn forge_journal(space: &Space, staged: &Path, target: &Path) {
     };
     let file = serde_json::json!({ "staged": staged, "target": target, "new": id(staged), "before": id(target) });
     let output = serde_json::json!({ "name": "x", "path": target, "bytes": 1, "digest": "blake3:0", "rows": 1 });
-    let journal = serde_json::json!({ "steps": [{ "output": output, "plan": { "file": file } }], "record": null });
+    let journal = serde_json::json!({ "steps": [{ "output": output, "connector": "local", "plan": { "file": file } }], "record": null });
     space.write(".runi/publish/0", journal.to_string());
 }
 

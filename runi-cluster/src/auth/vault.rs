@@ -4,6 +4,7 @@
 //! derived from it. A ciphertext is bound to its herd, name and version as associated data.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::rand::SecureRandom;
 use ring::rand::SystemRandom;
 use runi_sbom::SigningKey;
 use runi_state::create_private_file;

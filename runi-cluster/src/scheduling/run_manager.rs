@@ -3,6 +3,7 @@
 use super::agents::AgentPool;
 use crate::auth::vault::Vault;
 use crate::catalog::cache::CatalogCache;
+use crate::catalog::deliveries::record_outputs;
 use crate::catalog::deliveries::remember_outputs;
 use crate::deploy::drift;
 use crate::store::runs::{RUNS, has_ended, put_run};

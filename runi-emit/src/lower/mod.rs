@@ -17,12 +17,12 @@ use crate::gaps::GapCollector;
 use crate::quote::{self, indented, item, name};
 use crate::translate::{TranslationScope, TranslationState};
 use crate::{EmitGap, EmitResult, Unsupported};
-use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::OnFail;
 use runi_model::ir::{NodeId, Pipeline, WriteMode};
 use runi_model::schema::Schema;
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
+use runi_sql::resolved::resolve_expr;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The schema of the outputs, and of the inputs that the user loads.
@@ -338,9 +338,8 @@ impl PipelineLowering<'_> {
         );
 
         let sql = crate::translate::cast(self.dialect, scope.value(&scalar)?, &scalar.ty, &ty)?;
-        let is_narrowed = scalar.ty != ty
-            && !runi_engine::sql::types::widens(&scalar.ty, &ty)
-            && !ty.is_textual();
+        let is_narrowed =
+            scalar.ty != ty && !runi_io::types::widens(&scalar.ty, &ty) && !ty.is_textual();
         if !scalar.can_fail && !is_narrowed {
             return Ok(TranslatedExpr {
                 sql,

@@ -8,10 +8,10 @@ use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, cast, is_float};
 use crate::{EmitResult, Unsupported, conditions, nullable_schema};
-use runi_engine::sql::resolved::resolve_expr;
 use runi_model::contract::{Mask, OnFail};
 use runi_model::ir::{Format, Node, NodeKind, Route, SinkColumn, SinkNode, WriteMode};
 use runi_model::schema::Schema;
+use runi_sql::resolved::resolve_expr;
 
 /// The columns of the quarantine, with their types.
 const QUARANTINE: [(&str, &str); 6] = [

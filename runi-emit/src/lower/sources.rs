@@ -201,7 +201,7 @@ impl<'a> PipelineLowering<'a> {
                     .map_or(&column.ty, |written| &written.ty);
 
                 let fits = written.is_textual() && column.ty.is_textual()
-                    || runi_engine::sql::types::widens(written, &column.ty);
+                    || runi_io::types::widens(written, &column.ty);
                 if !fits {
                     return Err(Unsupported::new(format!(
                         "that `{}` is written as `{written}` and read as `{}`",

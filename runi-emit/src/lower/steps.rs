@@ -6,11 +6,11 @@ use crate::dialect::ROW;
 use crate::quote::{self, item, name};
 use crate::translate::{TranslationScope, TranslationState, bare};
 use crate::{EmitResult, conditions, nullable_schema};
-use runi_engine::sql::resolved::{resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
 use runi_model::ir::{Node, NodeKind, QueryNode, RowAction, RowsNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::types::DataType;
+use runi_sql::resolved::{resolve_expr, resolve_query};
 
 /// Whether the guards have chosen the row, and no expression has failed for it.
 const CHOSEN: &str = "runi:chosen";

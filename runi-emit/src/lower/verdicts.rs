@@ -5,8 +5,8 @@ use super::sinks::QUARANTINED;
 use crate::EmitResult;
 use crate::quote;
 use crate::translate::{TranslationScope, TranslationState};
-use runi_engine::sql::resolved::resolve_assertion;
 use runi_model::ir::NodeKind;
+use runi_sql::resolved::resolve_assertion;
 
 impl PipelineLowering<'_> {
     pub(super) fn verdicts(&mut self) -> EmitResult<()> {

@@ -7,7 +7,6 @@ use super::sql::{self, expression};
 use crate::gaps::GapCollector;
 use crate::quote::one_line;
 use crate::{EmitGap, EmitResult, Unsupported, check_source, nullable_schema};
-use runi_engine::sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
 use runi_model::contract::OnFail;
 use runi_model::ir::{
     Condition, Node, NodeId, NodeKind, Pipeline, QueryNode, RowAction, RowsNode, SourceNode,
@@ -15,6 +14,7 @@ use runi_model::ir::{
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
+use runi_sql::resolved::{resolve_assertion, resolve_expr, resolve_query};
 use std::collections::BTreeMap;
 
 pub(super) struct ScenarioModule {

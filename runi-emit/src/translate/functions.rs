@@ -4,8 +4,8 @@ use super::{
     PERIODS, TranslationScope, cast, constant, is_float, is_nested, is_time, pattern, scale, times,
 };
 use crate::{EmitResult, Unsupported, quote};
-use runi_engine::sql::resolved::{Aggregate, Scalar, ScalarKind, Window};
 use runi_model::types::DataType;
+use runi_sql::resolved::{Aggregate, Scalar, ScalarKind, Window};
 
 /// A whole number that is written out.
 fn number(scalar: &Scalar) -> Option<i32> {

@@ -14,8 +14,8 @@ pub(crate) use select::{SelectClause, all_of, select_from};
 
 use crate::dialect::Dialect;
 use crate::{EmitResult, Unsupported, quote};
-use runi_engine::sql::resolved::{Scalar, ScalarKind, SortKey};
 use runi_model::types::DataType;
+use runi_sql::resolved::{Scalar, ScalarKind, SortKey};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 use super::{TranslationScope, bare, parts};
 use crate::quote::{self, indented, item};
 use crate::{EmitResult, Unsupported};
-use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind};
+use runi_sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind};
 use std::collections::BTreeSet;
 
 /// The clauses in the order in which they apply.

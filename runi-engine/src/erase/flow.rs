@@ -3,10 +3,10 @@
 //! The lineage of a sink only says that a column is computed. An erasure has to know more: `lower(email)` still names the same person, but
 //! `id + 1` names another one.
 
-use crate::sql::DataFusionEngine;
 use runi_model::ir::{Node, NodeKind, Pipeline, QueryNode, RowAction, RowsNode, SourceNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Certainty, Dependence, Influence, MaskSet, SqlEngine};
+use runi_sql::DataFusionEngine;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of a dataset, and the name of its column.

@@ -20,16 +20,18 @@ mod roles;
 mod sieve;
 mod stores;
 
-pub use report::{Found, PlaceKind, PlaceReport, Report};
-pub use sieve::{Sieve, Sifted};
+pub use report::{PlaceKind, PlaceReport, Report};
+pub use sieve::Sieve;
 
 use crate::error::EngineError;
-use crate::quarantine::{HIDDEN, SourcePrivacy};
-use crate::run::{Reader, Rewrites, RunOptions};
+use crate::run::{RunOptions, rewrites};
 use datasets::{Datasets, reads};
 use person::{Known, Person, canonical_text};
 use places::{Place, places};
 use roles::{Roles, SUBJECT};
+use runi_io::connector::Found;
+use runi_io::redaction::{HIDDEN, SourcePrivacy};
+use runi_io::rewrites::DownstreamSource;
 use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{Format, NodeKind, Pipeline, Route};
@@ -86,7 +88,7 @@ pub fn erase(
     request: &Request,
     options: &RunOptions,
 ) -> Result<Report, EraseError> {
-    let started_at = crate::record::rfc3339(chrono::Utc::now());
+    let started_at = runi_io::run_log::rfc3339(chrono::Utc::now());
     let not_reached = if request.is_preview {
         Vec::new()
     } else {
@@ -192,13 +194,13 @@ fn sweep_cluster_states(
     for pipeline in pipelines {
         let (slug, state) = (&pipeline.slug, pipeline.cluster_state(&options.project));
         // Only the next run of the scenario completes the publish. It would bring the person back.
-        if crate::sink::is_publishing(&options.root, &state)? {
+        if runi_io::commit::is_publishing(&options.root, &state)? {
             let why = format!(
                 "a run of `{slug}` has not published all of its outputs; run `runi runs trigger {slug} --wait`, and erase again"
             );
             return Err(EngineError::engine("cannot erase")(why));
         }
-        if crate::sink::sweep_below(&options.root, &state)?.1 > 0 {
+        if runi_io::temp::sweep_below(&options.root, &state)?.1 > 0 {
             problems.push(format!("a run of `{slug}` still has temporary files; run `runi runs trigger {slug} --wait`, and erase again"));
         }
     }
@@ -496,21 +498,15 @@ impl Erasure<'_> {
                 column.name
             ));
         }
-        if matches!(place.location.format, Format::Postgres { .. })
-            && place.report.kind != PlaceKind::Source
+        if place.report.kind != PlaceKind::Source
             && found.rows > 0
+            && let Ok(connector) = self.options.connectors.get(&place.location)
+            && let Some(eraser) = connector.eraser()
+            && let Some(note) = eraser.retention_note(&place.location)
         {
-            place.report.notes.push("the server keeps deleted rows on its disk until `vacuum full`, and in its write-ahead log".to_owned());
+            place.report.notes.push(note.to_owned());
         }
-        if let Format::Database { system, .. } = place.location.format
-            && place.report.kind != PlaceKind::Source
-            && found.rows > 0
-        {
-            place
-                .report
-                .notes
-                .push(crate::connector::what_remains(system).to_owned());
-        }
+
         place.report.found = found;
         place.report.problems.extend(problems);
     }
@@ -539,7 +535,7 @@ impl Erasure<'_> {
         let readers = [own.clone(), readers(&self.request.other_readers, place)].concat();
         let check = || {
             own.iter()
-                .try_for_each(|reader| reader.check_has_read(self.options))
+                .try_for_each(|reader| rewrites::check_has_read(reader, self.options))
         };
         let environment = self
             .pipelines
@@ -550,7 +546,7 @@ impl Erasure<'_> {
         } else {
             &[]
         };
-        let (found, _) = Rewrites::track(tracked, environment, self.options, || {
+        let (found, _) = rewrites::track(tracked, environment, self.options, || {
             self.sift(place, &|store, sieve| store.erase(sieve, &check))
         })?;
         place.report.removed = found.own();
@@ -568,7 +564,7 @@ impl Erasure<'_> {
     }
 }
 
-fn readers(pipelines: &[Pipeline], place: &Place<'_>) -> Vec<Reader> {
+fn readers(pipelines: &[Pipeline], place: &Place<'_>) -> Vec<DownstreamSource> {
     let partition = place.sink.map_or(&[][..], |sink| &sink.partition);
     let mut readers = Vec::new();
     for pipeline in pipelines
@@ -578,7 +574,7 @@ fn readers(pipelines: &[Pipeline], place: &Place<'_>) -> Vec<Reader> {
         for node in &pipeline.nodes {
             if matches!(&node.kind, NodeKind::Source(source) if !source.previous && reads(&source.location.path, &place.location, partition))
             {
-                readers.push(Reader {
+                readers.push(DownstreamSource {
                     pipeline: pipeline.clone(),
                     source: node.id,
                 });

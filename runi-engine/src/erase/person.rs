@@ -4,11 +4,13 @@ use super::datasets::Keyed;
 use super::places::SearchedColumn;
 use super::roles::Identifier;
 use crate::error::EngineError;
-use crate::mask::{MaskKey, MaskKeys, MaskPlan, canonical};
-use crate::run::{RunOptions, existing_key};
-use crate::source::plain;
-use crate::sql::types::to_arrow;
+use crate::mask::{MaskKey, MaskKeys, MaskPlan};
+use crate::run::RunOptions;
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
+use runi_formats::plain;
+use runi_io::canonical;
+use runi_io::secret::existing_key;
+use runi_io::types::to_arrow;
 use runi_model::ir::SinkColumn;
 use runi_model::types::DataType;
 use std::collections::{HashMap, HashSet};
@@ -133,7 +135,7 @@ fn hashed(
     )?;
     let masked = plan.apply(&batch)?;
     (0..texts.len())
-        .map(|row| canonical::text(masked.column(0), row).map(Option::unwrap_or_default))
+        .map(|row| Ok(canonical::text(masked.column(0), row)?.unwrap_or_default()))
         .collect()
 }
 

@@ -1,6 +1,7 @@
 //! What an erasure has found and done. Nothing here has a value that names the person.
 
 use crate::error::EngineError;
+use runi_io::connector::Found;
 use serde::Serialize;
 use std::io::Write;
 use std::path::Path;
@@ -49,40 +50,6 @@ pub struct PlaceReport {
     /// Why something about the person may remain, each with what to do.
     pub problems: Vec<String>,
     pub notes: Vec<String>,
-}
-
-/// The rows of a place that have to do with the person.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub struct Found {
-    pub rows: u64,
-    /// Those in earlier versions of a Delta table, or behind a deletion vector.
-    pub old_rows: u64,
-    /// Those that name the person, but may be about somebody else. They stay.
-    pub shared_rows: u64,
-    /// Whether the log of a Delta table has a path that names the person.
-    #[serde(skip)]
-    pub is_in_paths: bool,
-}
-
-impl Found {
-    pub(crate) fn add(&mut self, other: Self) {
-        self.rows += other.rows;
-        self.old_rows += other.old_rows;
-        self.shared_rows += other.shared_rows;
-        self.is_in_paths |= other.is_in_paths;
-    }
-
-    /// Adds a batch, and returns the person's own rows.
-    pub fn count(&mut self, sifted: super::Sifted) -> arrow::buffer::BooleanBuffer {
-        self.rows += sifted.own.count_set_bits() as u64;
-        self.shared_rows += sifted.shared.count_set_bits() as u64;
-        sifted.own
-    }
-
-    #[must_use]
-    pub fn own(&self) -> u64 {
-        self.rows + self.old_rows
-    }
 }
 
 impl PlaceReport {

@@ -6,17 +6,20 @@ use super::places::{Layout, Place, SearchedColumn};
 use super::report::PlaceKind;
 use super::roles::SUBJECT;
 use crate::error::EngineError;
-use crate::mask::{EncryptionKey, canonical, decrypt, looks_masked};
-use crate::quarantine::HIDDEN;
-use crate::run::{RunOptions, existing_key};
-use crate::source::plain::json_records;
+use crate::mask::{EncryptionKey, decrypt, looks_masked};
+use crate::run::RunOptions;
 use arrow::array::RecordBatch;
-use arrow::buffer::BooleanBuffer;
+use runi_formats::plain::json_records;
+use runi_io::connector::{ErasureFilter, Sifted};
+use runi_io::redaction::HIDDEN;
+use runi_io::secret::existing_key;
+use runi_io::{StorageError, canonical};
 use runi_model::contract::Mask;
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The columns of a quarantine that tell whose a record is.
 const OF_QUARANTINES: [&str; 4] = ["scenario", "stage", "source", "record"];
@@ -50,13 +53,6 @@ pub(super) struct Seen {
     pub(super) has_unreadable: bool,
     /// The columns and stages with the person that the scenarios do not have any more, as phrases.
     pub(super) outdated: BTreeSet<String>,
-}
-
-/// One bit for each row.
-pub struct Sifted {
-    pub own: BooleanBuffer,
-    /// The rows that name the person, but may be about somebody else.
-    pub shared: BooleanBuffer,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -157,9 +153,75 @@ impl Sieve {
         })
     }
 
-    /// Whether [`Sieve::sift`] looks at a column.
-    #[must_use]
-    pub fn needs(&self, name: &str) -> bool {
+    fn judge_record(&mut self, name: &(String, String), record: &str) -> Verdict {
+        let cells = json_records(record)
+            .ok()
+            .and_then(|records| records.into_iter().next())
+            .unwrap_or_default();
+        let judge = |tests: &Tests, seen: &mut Seen| {
+            let cell = |test: &Test| {
+                let text = cells
+                    .iter()
+                    .find(|(name, _)| *name == test.column.name)?
+                    .1
+                    .clone()
+                    .filter(|text| text != HIDDEN)?;
+                if test.key.is_none() && test.column.form.keyed.is_empty() {
+                    canonical_text(&test.ty, &text)
+                } else {
+                    Some(text)
+                }
+            };
+            tests.judge(tests.tests.iter().map(cell).collect(), false, seen)
+        };
+        let verdict = self
+            .layouts
+            .get(name)
+            .map_or(Verdict::Other, |tests| judge(tests, &mut self.seen));
+        // The stage may have another name now.
+        let mut alike = self
+            .layouts
+            .iter()
+            .filter(|((scenario, _), _)| *scenario == name.0);
+        if !self.layouts.contains_key(name)
+            && alike.any(|(_, tests)| judge(tests, &mut Seen::default()) != Verdict::Other)
+        {
+            self.seen
+                .outdated
+                .insert(format!("the records of `{}` in `{}`", name.1, name.0));
+        }
+        // In an invalid record, the address may be in any cell.
+        let has_address = || {
+            cells
+                .iter()
+                .filter_map(|(_, text)| text.as_deref())
+                .any(|text| self.has_address(text))
+        };
+        match (verdict, cells.as_slice()) {
+            (Verdict::Other, [(name, _)]) if name == "raw" && has_address() => Verdict::Own,
+            (Verdict::Other, _) if has_address() => Verdict::Shared,
+            _ => verdict,
+        }
+    }
+
+    /// `joann@example.com` is not `ann@example.com`.
+    pub(super) fn has_address(&self, text: &str) -> bool {
+        let text = text.to_lowercase();
+        text.split(|c: char| c.is_whitespace() || ",;|\"<>:".contains(c))
+            .any(|word| self.in_raw_text.iter().any(|wanted| wanted == word))
+    }
+}
+
+impl ErasureFilter for Sieve {
+    fn columns(&self) -> Vec<&String> {
+        self.layouts
+            .values()
+            .flat_map(|tests| &tests.tests)
+            .map(|test| &test.column.name)
+            .collect()
+    }
+
+    fn needs(&self, name: &str) -> bool {
         let mut tests = self.layouts.values().flat_map(|tests| &tests.tests);
         if self.is_quarantine {
             OF_QUARANTINES.contains(&name)
@@ -168,8 +230,7 @@ impl Sieve {
         }
     }
 
-    /// Whether a stored column may have the subject although no sink writes it like this any more. [`Sieve::sift`] only reports such cells.
-    pub(crate) fn suspects(&self, name: &str) -> bool {
+    fn suspects(&self, name: &str) -> bool {
         let may_have = !self.in_raw_text.is_empty() || self.in_field.0 == name;
         may_have
             && !self.is_quarantine
@@ -179,21 +240,9 @@ impl Sieve {
                 .all(|tests| !tests.layout.explained.contains(name))
     }
 
-    /// The names of the columns that [`Sieve::sift`] looks at in a table.
-    pub(crate) fn columns(&self) -> impl Iterator<Item = &String> {
-        self.layouts
-            .values()
-            .flat_map(|tests| &tests.tests)
-            .map(|test| &test.column.name)
-    }
-
-    /// A column can also have its values as text, and a missing one tells nothing.
-    ///
-    /// # Errors
-    /// After a signal, and when a value has no text.
-    pub fn sift(&mut self, batch: &RecordBatch) -> Result<Sifted, EngineError> {
+    fn sift(&mut self, batch: &RecordBatch) -> Result<Sifted, StorageError> {
         if self.interrupt.load(Relaxed) {
-            return Err(EngineError::Interrupted);
+            return Err(StorageError::Interrupted);
         }
         let mut verdicts = Vec::with_capacity(batch.num_rows());
         for row in 0..batch.num_rows() {
@@ -256,64 +305,6 @@ impl Sieve {
             own: rows(Verdict::Own),
             shared: rows(Verdict::Shared),
         })
-    }
-
-    fn judge_record(&mut self, name: &(String, String), record: &str) -> Verdict {
-        let cells = json_records(record)
-            .ok()
-            .and_then(|records| records.into_iter().next())
-            .unwrap_or_default();
-        let judge = |tests: &Tests, seen: &mut Seen| {
-            let cell = |test: &Test| {
-                let text = cells
-                    .iter()
-                    .find(|(name, _)| *name == test.column.name)?
-                    .1
-                    .clone()
-                    .filter(|text| text != HIDDEN)?;
-                if test.key.is_none() && test.column.form.keyed.is_empty() {
-                    canonical_text(&test.ty, &text)
-                } else {
-                    Some(text)
-                }
-            };
-            tests.judge(tests.tests.iter().map(cell).collect(), false, seen)
-        };
-        let verdict = self
-            .layouts
-            .get(name)
-            .map_or(Verdict::Other, |tests| judge(tests, &mut self.seen));
-        // The stage may have another name now.
-        let mut alike = self
-            .layouts
-            .iter()
-            .filter(|((scenario, _), _)| *scenario == name.0);
-        if !self.layouts.contains_key(name)
-            && alike.any(|(_, tests)| judge(tests, &mut Seen::default()) != Verdict::Other)
-        {
-            self.seen
-                .outdated
-                .insert(format!("the records of `{}` in `{}`", name.1, name.0));
-        }
-        // In an invalid record, the address may be in any cell.
-        let has_address = || {
-            cells
-                .iter()
-                .filter_map(|(_, text)| text.as_deref())
-                .any(|text| self.has_address(text))
-        };
-        match (verdict, cells.as_slice()) {
-            (Verdict::Other, [(name, _)]) if name == "raw" && has_address() => Verdict::Own,
-            (Verdict::Other, _) if has_address() => Verdict::Shared,
-            _ => verdict,
-        }
-    }
-
-    /// `joann@example.com` is not `ann@example.com`.
-    pub(super) fn has_address(&self, text: &str) -> bool {
-        let text = text.to_lowercase();
-        text.split(|c: char| c.is_whitespace() || ",;|\"<>:".contains(c))
-            .any(|word| self.in_raw_text.iter().any(|wanted| wanted == word))
     }
 }
 

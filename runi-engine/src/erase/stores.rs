@@ -1,23 +1,23 @@
 //! Searches a place, and removes rows from it. Files are written again here; tables do it themselves.
 
 use super::places::Place;
-use super::report::{Found, PlaceKind};
+use super::report::PlaceKind;
 use super::sieve::Sieve;
-use crate::connector::{Target, find_files};
 use crate::error::EngineError;
 use crate::quarantine;
 use crate::run::{RunOptions, written_schema};
-use crate::sink::{Batch, ExistingTable, SinkSpec, publish};
-use crate::source::{Decoded, SourceSpec, WARN_ABOUT_DRIFT, contract_of, read_all};
 use arrow::array::BooleanArray;
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
+use runi_io::StorageError;
+use runi_io::commit::publish;
+use runi_io::connector::{Eraser, ErasureFilter, ErasureSpec, Found, contract_of, read_all};
+use runi_io::sink::{Batch, SinkSpec};
+use runi_io::source::{Decoded, SourceSpec, WARN_ABOUT_DRIFT};
 use runi_model::contract::{Contract, DriftPolicy, OnFail};
 use runi_model::glob::is_glob;
-use runi_model::ir::{Format, Location, SinkNode, WriteMode, scheme};
+use runi_model::ir::{Format, Location, SinkNode, WriteMode};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::sync::Arc;
 
 /// One file, directory of partitions, or table of a place.
 pub(super) struct Store<'a> {
@@ -52,7 +52,7 @@ impl<'a> Store<'a> {
                 path: format!("{}/part-*", whole.location.path.trim_end_matches('/')),
                 ..whole.location.clone()
             };
-            let names = find_files(&SourceSpec::of("erase", &files, None, &options.root))?;
+            let names = options.connectors.file_names(&files, &options.root)?;
             return Ok(names
                 .into_iter()
                 .map(|path| Self {
@@ -74,7 +74,7 @@ impl<'a> Store<'a> {
             _ => whole.files(),
         };
         let depth = path.trim_start_matches("./").split('/').count();
-        let names = find_files(&SourceSpec::of("erase", &files, None, &options.root))?;
+        let names = options.connectors.file_names(&files, &options.root)?;
         let paths: BTreeSet<String> = names
             .iter()
             .map(|name| name.split('/').take(depth).collect::<Vec<_>>().join("/"))
@@ -102,13 +102,10 @@ impl<'a> Store<'a> {
                     .for_each(|field| field.rules.required = None);
                 contract
             }
-            None if self.location.format == Format::Delta => {
-                return self
-                    .table()?
-                    .map_or(Ok(Found::default()), |table| table.search(sieve));
-            }
-            None if self.location.format.is_table() => return self.in_database(sieve, true),
-            None => contract_of("erase", &*self.schema()?),
+            None => match self.eraser()? {
+                Some(eraser) => return Ok(eraser.search(&self.spec(&|| Ok(())), sieve)?),
+                None => contract_of("erase", &*self.schema()?),
+            },
         };
         let mut found = Found::default();
         self.read(
@@ -135,39 +132,27 @@ impl<'a> Store<'a> {
         sieve: &mut Sieve,
         check: &dyn Fn() -> Result<(), EngineError>,
     ) -> Result<Found, EngineError> {
-        match self.location.format {
-            Format::Delta => self.table()?.map_or(Ok(Found::default()), |table| {
-                table.erase(sieve, &self.options.connectors, check)
-            }),
-            Format::Postgres { .. } | Format::Database { .. } => self.in_database(sieve, false),
-            _ if self.search(sieve)?.rows == 0 => Ok(Found::default()),
-            _ => self.rewrite(sieve),
+        match self.eraser()? {
+            Some(eraser) => Ok(eraser.erase(&self.spec(&|| Ok(check()?)), sieve)?),
+            None if self.search(sieve)?.rows == 0 => Ok(Found::default()),
+            None => self.rewrite(sieve),
         }
     }
 
-    fn in_database(&self, sieve: &mut Sieve, is_preview: bool) -> Result<Found, EngineError> {
-        let table = Target {
-            root: &self.options.root,
-            location: &self.location,
-            series: "",
-        };
-        self.options
-            .connectors
-            .get(&self.location)?
-            .erase(&table, sieve, is_preview)
+    fn eraser(&self) -> Result<Option<&dyn Eraser>, EngineError> {
+        Ok(self.options.connectors.get(&self.location)?.eraser())
     }
 
-    /// `None` if no run has written it.
-    fn table(&self) -> Result<Option<ExistingTable>, EngineError> {
-        let RunOptions {
-            root, interrupt, ..
-        } = self.options;
-        let path = if scheme(&self.location.path).is_some() {
-            PathBuf::from(&self.location.path)
-        } else {
-            root.join(&self.location.path)
-        };
-        ExistingTable::find(root, &path, Arc::clone(interrupt))
+    fn spec<'s>(
+        &'s self,
+        before_purge: &'s dyn Fn() -> Result<(), StorageError>,
+    ) -> ErasureSpec<'s> {
+        ErasureSpec {
+            root: &self.options.root,
+            location: &self.location,
+            interrupt: &self.options.interrupt,
+            before_purge,
+        }
     }
 
     /// The files that Runi has written.
@@ -260,10 +245,10 @@ impl<'a> Store<'a> {
         let mut found = Found::default();
         self.read(&contract, &mut |decoded| {
             let others = BooleanArray::new(!&found.count(sieve.sift(&decoded.rows.batch)?), None);
-            output.write(
+            Ok(output.write(
                 &filter_record_batch(&decoded.rows.batch, &others)
                     .map_err(EngineError::engine("cannot remove rows"))?,
-            )
+            )?)
         })?;
         if found.rows == 0 {
             return Ok(found);

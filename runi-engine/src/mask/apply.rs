@@ -1,6 +1,5 @@
 //! Applies masks to single columns.
 
-use super::canonical::visit;
 use super::keyed::KeyedHash;
 use crate::error::EngineError;
 use arrow::array::{
@@ -9,6 +8,7 @@ use arrow::array::{
 };
 use arrow::buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::DataType;
+use runi_io::canonical::visit;
 use std::sync::Arc;
 
 /// Replaces every text in a redacted column.
@@ -76,8 +76,8 @@ pub(super) fn redact(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, Engine
     };
     Ok(match ty {
         DataType::Utf8View => Arc::new(texts(REDACTED)),
-        ty if crate::json::is_json(ty) => {
-            crate::json::from_texts(texts(&format!("\"{REDACTED}\"")))
+        ty if runi_io::json::is_json(ty) => {
+            runi_io::json::from_texts(texts(&format!("\"{REDACTED}\"")))
         }
         DataType::Boolean => Arc::new(BooleanArray::new(BooleanBuffer::new_unset(rows), nulls)),
         // An empty view consists of zeros.

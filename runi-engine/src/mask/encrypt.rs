@@ -1,6 +1,5 @@
 //! The mask `encrypt`: AES-256-GCM-SIV (RFC 8452) with a random nonce for each value. `docs/encryption.md` describes the result.
 
-use super::canonical::visit;
 use crate::error::EngineError;
 use aes::Aes256;
 use aes_gcm_siv::aead::AeadInOut;
@@ -8,6 +7,7 @@ use aes_gcm_siv::{AesGcmSiv, KeyInit, Nonce, Tag};
 use arrow::array::{Array, ArrayRef, StringViewBuilder};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use runi_io::canonical::visit;
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 use zeroize::Zeroizing;

@@ -1,7 +1,6 @@
 //! The mask `generalise`: rounds numbers, dates and timestamps down, and shortens text.
 
 use crate::error::EngineError;
-use crate::rules::bounds::scaled_number;
 use arrow::array::timezone::Tz;
 use arrow::array::types::{ArrowPrimitiveType, ArrowTimestampType};
 use arrow::array::{Array, ArrayRef, ArrowNativeTypeOp, AsArray, StringViewArray};
@@ -12,6 +11,7 @@ use arrow::datatypes::{
 };
 use arrow::temporal_conversions::{as_datetime, as_datetime_with_timezone};
 use chrono::{Datelike, NaiveDateTime, NaiveTime, TimeDelta, TimeZone, Timelike};
+use runi_formats::convert::parse::scaled_number;
 use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -17,9 +17,6 @@ const HASH_LEN: usize = 64;
 /// The length of a token in bytes.
 const TOKEN_LEN: usize = TOKEN_PREFIX.len() + TOKEN_DIGITS;
 
-/// The minimum length of a [`MaskKey`] in bytes.
-pub(crate) const MIN_KEY_LENGTH: usize = 16;
-
 /// Whether a text can be a result of `hash`, or else of `tokenise`.
 pub(crate) fn looks_masked(text: &[u8], is_hash: bool) -> bool {
     if is_hash {

@@ -17,13 +17,14 @@
 //! Tokens use a different key, so a hash does not reveal the token of the same value.
 
 mod apply;
-pub mod canonical;
 mod encrypt;
 mod generalise;
 mod keyed;
+pub(crate) mod keys;
 mod plan;
 
 pub use encrypt::{EncryptionKey, Unreadable, decrypt};
 pub use keyed::MaskKey;
-pub(crate) use keyed::{MIN_KEY_LENGTH, looks_masked};
+pub(crate) use keyed::looks_masked;
+pub use keys::encryption_key;
 pub use plan::{MaskKeys, MaskPlan};

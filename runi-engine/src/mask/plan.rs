@@ -1,18 +1,19 @@
 //! Plans how a batch becomes the columns of a sink.
 
-use super::MaskKey;
 use super::apply::{hash, hide_start, redact};
 use super::encrypt::{EncryptionKey, FieldCipher};
 use super::generalise::Generalisation;
-use super::keyed::{KeyedHash, MIN_KEY_LENGTH};
-use crate::batches::batch_of;
+use super::keyed::{KeyedHash, MaskKey};
 use crate::error::EngineError;
-use crate::json::is_json;
 use crate::rules::column_at;
-use crate::sql::types::to_arrow;
 use arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use runi_io::StorageError;
+use runi_io::batches::batch_of;
+use runi_io::json::is_json;
+use runi_io::secret::MIN_KEY_LENGTH;
+use runi_io::types::to_arrow;
 use runi_model::contract::Mask;
 use runi_model::ir::SinkColumn;
 use runi_model::lookup::position;
@@ -54,7 +55,7 @@ impl MaskPlan {
     /// `contract`, the name of the sink's contract.
     ///
     /// # Errors
-    /// Returns [`EngineError::Secret`] if a mask needs a key, but the key is missing or has fewer than 16 bytes. Also fails if `input`
+    /// Returns [`StorageError::Secret`] if a mask needs a key, but the key is missing or has fewer than 16 bytes. Also fails if `input`
     /// lacks a column, or if a mask does not support the type of its column.
     pub fn compile(
         contract: &str,
@@ -154,15 +155,17 @@ fn action(
         let message = format!(
             "the column `{name}` has the mask `{mask}`, which needs a key; set `{setting}` in `Runi.toml`"
         );
-        EngineError::Secret {
+        EngineError::Storage(StorageError::Secret {
             reference: setting.to_owned(),
             message,
-        }
+        })
     };
     let keyed = |make: fn(&MaskKey) -> Option<KeyedHash>| {
-        let secret = |message: String| EngineError::Secret {
-            reference: "mask_key".to_owned(),
-            message,
+        let secret = |message: String| {
+            EngineError::Storage(StorageError::Secret {
+                reference: "mask_key".to_owned(),
+                message,
+            })
         };
         let key = keys.hashes.as_ref().ok_or_else(|| no_key("mask_key"))?;
         let length = key.bytes().len();

@@ -7,25 +7,29 @@
 mod scan;
 mod statistics;
 
-use crate::connector::Connectors;
 use crate::error::EngineError;
-use crate::quarantine::SourcePrivacy;
-use crate::source::{Drift, OpenSource, ReadOptions, SourceSpec, WARN_ABOUT_DRIFT};
+use runi_io::connector::Connectors;
+use runi_io::redaction::SourcePrivacy;
+use runi_io::source::{Drift, OpenSource, ReadOptions, SourceSpec, WARN_ABOUT_DRIFT};
 use runi_model::contract::Contract;
 use runi_model::probe::{Answer, DataProbe, Difference, Probe, ProbeError, Question};
 use statistics::Footers;
 
-impl DataProbe for Connectors {
+/// A [`DataProbe`] that reads sources through these connectors.
+#[derive(Debug)]
+pub struct SourceProbe(pub Connectors);
+
+impl DataProbe for SourceProbe {
     fn ask(
         &self,
         probe: &Probe<'_>,
         questions: &[Question],
     ) -> Result<Vec<Option<Answer>>, ProbeError> {
-        ask(self, probe, questions).map_err(|error| reason(probe, &error))
+        ask(&self.0, probe, questions).map_err(|error| reason(probe, &error))
     }
 
     fn differences(&self, probe: &Probe<'_>) -> Result<Vec<Difference>, ProbeError> {
-        differences(self, probe).map_err(|error| reason(probe, &error))
+        differences(&self.0, probe).map_err(|error| reason(probe, &error))
     }
 }
 
@@ -65,10 +69,10 @@ fn open(
     for field in &mut contract.fields {
         field.rules.required = None;
     }
-    connectors.read(
+    Ok(connectors.read(
         &SourceSpec::of(probe.name, probe.location, Some(&contract), probe.root),
         &ReadOptions::default(),
-    )
+    )?)
 }
 
 /// Compares the new contract with the actual columns of the source.
@@ -107,7 +111,7 @@ fn ask(
     probe: &Probe<'_>,
     questions: &[Question],
 ) -> Result<Vec<Option<Answer>>, EngineError> {
-    let footers = Footers::open(probe)?;
+    let footers = Footers::open(connectors, probe)?;
     let from_footers = |question: &Question| {
         let footers = footers.as_ref()?;
         let answer = footers.answer(probe.contract, question)?;

@@ -1,18 +1,19 @@
 //! Reads all rows and checks the rules of the new and the old contract.
 
-use super::{Answer, Probe, open, shown};
-use crate::connector::Connectors;
+use super::{open, shown};
 use crate::error::EngineError;
-use crate::rows::Rows;
 use crate::rules::keys::{Duplicates, KeyCollector, Position};
 use crate::rules::{ContractRules, RuleInfo, RuleMask, Verdicts};
-use crate::sink::TempDirectory;
-use crate::source::{Decoded, OpenSource, Piece, SourceReader};
-use crate::sql::{DataFusionEngine, RunClock};
 use arrow::buffer::BooleanBuffer;
+use runi_io::connector::Connectors;
+use runi_io::rows::Rows;
+use runi_io::source::{Decoded, OpenSource, Piece, SourceReader};
+use runi_io::temp::TempDirectory;
 use runi_model::contract::{Contract, OnFail};
+use runi_model::probe::{Answer, Probe};
 use runi_model::probe::{Method, Sample};
 use runi_model::sql::Bindings;
+use runi_sql::{DataFusionEngine, RunClock};
 use rustc_hash::FxHashSet;
 
 /// The maximum number of sample rows for each question.
@@ -158,7 +159,7 @@ impl CheckedSource {
         let OpenSource { schema, reader, .. } = open(connectors, probe, contract)?;
         let clock = RunClock::now();
         let rules = ContractRules::compile(contract, &schema, &mut |sql| {
-            DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)
+            Ok(DataFusionEngine::shared().compile(sql, &schema, &Bindings::new(), clock)?)
         })?;
         let keys = duplicates(connectors, probe, contract, &rules, is_wanted)?;
         Ok(Self {

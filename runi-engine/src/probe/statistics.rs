@@ -3,19 +3,20 @@
 //! The null counts are exact. If the minimum and the maximum fit a range or an integer type, all values do. Otherwise, the footers do not
 //! contain the number of invalid values, so the rows must be scanned.
 
-use super::{Answer, Probe};
-use crate::column_statistics::column_statistics;
 use crate::error::EngineError;
 use crate::rules::ContractRules;
-use crate::source::{SourceSpec, footers};
-use crate::sql::types::to_arrow;
 use arrow::array::{Array, RecordBatch};
 use arrow::compute::cast;
 use arrow::datatypes::{Field as ArrowField, Schema, SchemaRef};
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
+use runi_formats::parquet::{column_statistics, footer};
+use runi_io::connector::Connectors;
+use runi_io::hive;
+use runi_io::source::SourceSpec;
+use runi_io::types::to_arrow;
 use runi_model::contract::{Contract, Field, FieldRules, OnFail};
 use runi_model::ir::Format;
-use runi_model::probe::{Method, Question};
+use runi_model::probe::{Answer, Method, Probe, Question};
 use runi_model::types::DataType as LangType;
 use std::sync::Arc;
 
@@ -29,13 +30,14 @@ pub(super) struct Footers {
 
 impl Footers {
     /// `None` for formats without footers.
-    pub(super) fn open(probe: &Probe<'_>) -> Result<Option<Self>, EngineError> {
-        let Some(files) = footers(&SourceSpec::of(
-            probe.name,
-            probe.location,
-            None,
-            probe.root,
-        ))?
+    pub(super) fn open(
+        connectors: &Connectors,
+        probe: &Probe<'_>,
+    ) -> Result<Option<Self>, EngineError> {
+        let Some(files) = footers(
+            connectors,
+            &SourceSpec::of(probe.name, probe.location, None, probe.root),
+        )?
         else {
             return Ok(None);
         };
@@ -197,4 +199,43 @@ fn is_in_range(file: &ArrowReaderMetadata, contract: &Contract, column: &str) ->
     let verdicts = rules.evaluate(&batch, &[]).ok()?;
     let range = rules.rules().iter().find(|info| info.id == "range")?;
     Some((0..batch.num_rows()).all(|row| !verdicts.is_set(row, range.bit)))
+}
+
+/// The footers of all Parquet files of a source or a Delta table on the local disk. `None` for other formats and places, for encrypted
+/// files, for files with columns in their paths, and for tables with deleted rows.
+///
+/// # Errors
+/// When there is no file or table, or a file is not valid Parquet.
+fn footers(
+    connectors: &Connectors,
+    spec: &SourceSpec<'_>,
+) -> Result<Option<Vec<ArrowReaderMetadata>>, EngineError> {
+    if spec.location.scheme().is_some()
+        || spec.location.encryption_key().is_some()
+        || spec.location.is_shaped()
+    {
+        return Ok(None);
+    }
+    if !matches!(spec.location.format, Format::Parquet { .. } | Format::Delta) {
+        return Ok(None);
+    }
+
+    let Some(source) = connectors.get(spec.location)?.source() else {
+        return Ok(None);
+    };
+    let Some(files) = source.files(spec)? else {
+        return Ok(None);
+    };
+    if spec.location.format != Format::Delta
+        && files
+            .iter()
+            .any(|file| hive::values(&file.name).next().is_some())
+    {
+        return Ok(None);
+    }
+    Ok(files
+        .iter()
+        .map(|file| footer(spec, file))
+        .collect::<Result<_, _>>()
+        .map(Some)?)
 }

@@ -1,13 +1,14 @@
 //! Collects quarantined rows in a batch.
 
-use super::json::json_value;
-use super::privacy::HIDDEN;
-use super::{Example, Examples, Reason, SourcePrivacy, cause, schema};
+use super::examples::{Example, Examples};
+use super::{Reason, cause, schema};
 use crate::error::EngineError;
-use crate::rows::{DELETED, Malformed, Origins, RawCell, Rows};
 use arrow::array::{Array, ArrayRef, Int64Builder, ListBuilder, RecordBatch, StringViewBuilder};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::Schema;
+use runi_io::canonical::json_value;
+use runi_io::redaction::{HIDDEN, SourcePrivacy};
+use runi_io::rows::{DELETED, Malformed, Origins, RawCell, Rows};
 use runi_model::ir::ContractBinding;
 use rustc_hash::FxHashSet;
 use serde_json::{Map, Value, json};
@@ -54,7 +55,7 @@ struct Record {
     json: String,
     /// The original cells that are not sensitive, for errors about values that could not be converted.
     read: Vec<RawCell>,
-    /// See [`RawRecords::quotes_texts`](crate::rows::RawRecords::quotes_texts).
+    /// See [`RawRecords::quotes_texts`](runi_io::rows::RawRecords::quotes_texts).
     quotes_texts: bool,
 }
 

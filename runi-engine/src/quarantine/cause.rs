@@ -1,16 +1,16 @@
 //! Explains why the text of a cell is not a value of its type.
 
-use crate::rows::RawCell;
-use crate::rules::bounds::scaled_number;
 use crate::rules::explain::quoted;
-use crate::source::plain;
-use crate::source::shapes::notation;
-use crate::sql::types::type_name;
 use arrow::datatypes::DataType;
+use runi_formats::convert::parse::scaled_number;
+use runi_formats::plain;
+use runi_formats::shapes::advice;
+use runi_io::rows::RawCell;
+use runi_io::types::type_name;
 use serde_json::Value;
 
 /// Describes the original value of a cell that could not be converted to `ty`. `quotes_texts` is
-/// [`RawRecords::quotes_texts`](crate::rows::RawRecords::quotes_texts).
+/// [`RawRecords::quotes_texts`](runi_io::rows::RawRecords::quotes_texts).
 pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Option<String> {
     let text = cell.text.as_deref()?;
     if text.is_empty() {
@@ -30,7 +30,7 @@ pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Opt
     }
     let shown = quoted(text);
     Some(
-        match number_problem(ty, text).or_else(|| notation::advice(ty, text).map(str::to_owned)) {
+        match number_problem(ty, text).or_else(|| advice(ty, text).map(str::to_owned)) {
             Some(problem) => format!("{shown} {problem}"),
             None => shown,
         },

@@ -1,7 +1,7 @@
 //! A few quarantined rows of a run, for people to look at. They are not part of its record.
 
 use super::Reason;
-use crate::lock;
+use runi_model::lock;
 use serde::Serialize;
 use std::sync::Mutex;
 

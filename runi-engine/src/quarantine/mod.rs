@@ -10,18 +10,14 @@
 mod builder;
 mod cause;
 mod examples;
-pub(crate) mod json;
-mod privacy;
 
 pub use builder::QuarantineBuilder;
 pub use examples::{Example, Examples};
-pub use json::flatten;
-pub(crate) use privacy::HIDDEN;
-pub use privacy::SourcePrivacy;
 
 use crate::error::EngineError;
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use runi_io::canonical::flatten;
 use runi_model::ir::{
     Compression, Format, Location, NodeId, Origin, Pipeline, Route, SinkNode, WriteMode,
 };

@@ -1,15 +1,15 @@
 //! The records of a replay as a source. They stay in memory, because they have their sensitive cells again.
 
 use super::waiting::Waiting;
-use crate::connector::{Connector, DataFile, Sink};
 use crate::error::EngineError;
-use crate::hive;
-use crate::rows::RawCell;
 use crate::run::RunOptions;
-use crate::sink::{Ending, SinkSpec};
-use crate::source::plain::JsonRecord;
-use crate::source::{OpenSource, ReadOptions, SourceSpec, open_files, read_all};
 use bytes::Bytes;
+use runi_formats::open_files;
+use runi_formats::plain::JsonRecord;
+use runi_io::connector::read_all;
+use runi_io::rows::RawCell;
+use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_io::{StorageError, hive};
 use runi_model::contract::Contract;
 use runi_model::ir::Location;
 use runi_model::types::DataType;
@@ -94,7 +94,7 @@ pub(super) fn originals(
             .collect::<BTreeSet<_>>(),
     );
     let (mut found, json) = (HashMap::new(), json_fields(contract));
-    let files = read_all(
+    let files = read_all::<EngineError>(
         &options.connectors,
         &SourceSpec::of(&first.source, &location, Some(contract), &options.root),
         &mut |decoded| {
@@ -173,12 +173,12 @@ impl std::fmt::Debug for Records {
     }
 }
 
-impl Connector for Records {
+impl Source for Records {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
+    ) -> Result<OpenSource, StorageError> {
         open_files(
             spec,
             vec![DataFile::fixed(
@@ -188,15 +188,5 @@ impl Connector for Records {
             )],
             options,
         )
-    }
-
-    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        Err(EngineError::NoConnector {
-            path: spec.location.path.clone(),
-        })
-    }
-
-    fn publish(&self, _: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        Vec::new()
     }
 }

@@ -15,11 +15,13 @@ mod waiting;
 pub use waiting::Waiting;
 
 use crate::error::EngineError;
-use crate::quarantine::{HIDDEN, SourcePrivacy};
-use crate::record::RunLog;
 use crate::run::{RunOptions, RunOutcome, run};
-use crate::source::plain::JsonRecord;
 use input::{ADDRESS, Records, SCHEME, cell, originals, with_path};
+use runi_formats::plain::JsonRecord;
+use runi_io::StorageError;
+use runi_io::connector::Connector;
+use runi_io::redaction::{HIDDEN, SourcePrivacy};
+use runi_io::run_log::RunLog;
 use runi_model::contract::Contract;
 use runi_model::ir::{Csv, Format, Location, NodeId, NodeKind, Pipeline, Route, Shape};
 use runi_model::record::{ReplayedRecord, RunRecord};
@@ -67,11 +69,11 @@ impl<'a> Replay<'a> {
             .and_then(|file| file.lock().map(|()| file))
             .map_err(EngineError::io("lock", &path))?;
         // A killed replay is only in the log after this.
-        if let Some(unfinished) = crate::sink::recover(&options.root, &options.connectors)?
+        if let Some(unfinished) = runi_io::commit::recover(&options.root, &options.connectors)?
             .unfinished
             .pop()
         {
-            return Err(EngineError::Unfinished(unfinished));
+            return Err(EngineError::Storage(StorageError::Unfinished(unfinished)));
         }
         let (log, privacy) = (
             RunLog::at(&options.root).records()?,
@@ -165,7 +167,7 @@ impl<'a> Replay<'a> {
     /// When a source cannot be read for the hidden cells, or the key of a mask is not the one that runs have used.
     pub fn run(&self, cells: &HashMap<String, JsonRecord>) -> Result<Replayed, EngineError> {
         for reference in self.pipeline.secrets().filter(|_| !self.waiting.is_empty()) {
-            crate::run::existing_key(reference, &self.options.secrets, &self.options.root)?;
+            runi_io::secret::existing_key(reference, &self.options.secrets, &self.options.root)?;
         }
         let own: Vec<&RunRecord> = self
             .log
@@ -233,11 +235,10 @@ impl<'a> Replay<'a> {
                     .map(|(_, cells)| cells)
                     .collect::<Vec<_>>(),
             );
-            let connectors = self
-                .options
-                .connectors
-                .clone()
-                .with(SCHEME, Arc::new(records));
+            let connectors = self.options.connectors.clone().with(
+                Connector::new(SCHEME, |location| location.scheme() == Some(SCHEME))
+                    .with_source(Arc::new(records)),
+            );
             let outcome = run(
                 &self.pipeline_for(id, during),
                 &RunOptions {

@@ -3,14 +3,15 @@
 //! A replay removes nothing from the quarantine. Its run record lists what it has read, and is written by the same decision as its rows.
 
 use super::input::{ADDRESS, json_fields};
-use crate::connector::find_files;
 use crate::error::EngineError;
-use crate::mask::canonical;
-use crate::quarantine::{self, HIDDEN, json::json_value};
+use crate::quarantine;
 use crate::run::RunOptions;
-use crate::source::plain::{JsonRecord, json_records_with};
-use crate::source::{SourceSpec, contract_of, read_all};
 use arrow::array::RecordBatch;
+use runi_formats::plain::{JsonRecord, json_records_with};
+use runi_io::canonical::{self, json_value};
+use runi_io::connector::{contract_of, read_all};
+use runi_io::redaction::HIDDEN;
+use runi_io::source::SourceSpec;
 use runi_model::diagnostics::run::{INCOMPLETE_PUBLISH, OUTPUT_REFUSED};
 use runi_model::glob::is_glob;
 use runi_model::ir::{Format, Location, Pipeline, Route};
@@ -165,7 +166,7 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
     for place in declared.chain([quarantine::default_location(&pipeline.slug, "*")]) {
         let contract = contract_of("quarantine", &*quarantine::schema_for(&place.format)?);
         let paths = match is_glob(&place.path) && !place.format.is_table() {
-            true => find_files(&SourceSpec::of(&contract.name, &place, None, &options.root))?,
+            true => options.connectors.file_names(&place, &options.root)?,
             false => vec![place.path.clone()],
         };
         for path in paths {
@@ -173,7 +174,7 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
                 path,
                 ..place.clone()
             };
-            read_all(
+            read_all::<EngineError>(
                 &options.connectors,
                 &SourceSpec::of(&contract.name, &location, Some(&contract), &options.root),
                 &mut |decoded| {

@@ -3,8 +3,6 @@
 //! Arrow stores integers, decimals, dates, times and timestamps as integers, so their limits become a closed interval of integers. Floats
 //! have floats as limits, and NaN is outside of every range.
 
-use super::text::without_nulls;
-use crate::calendar;
 use crate::error::EngineError;
 use arrow::array::timezone::Tz;
 use arrow::array::types::ArrowPrimitiveType;
@@ -19,6 +17,9 @@ use arrow::datatypes::{
     UInt32Type, UInt64Type,
 };
 use chrono::{NaiveDate, NaiveTime, Timelike, Utc};
+use runi_formats::convert::parse::scaled_number;
+use runi_io::batches::without_nulls;
+use runi_io::calendar;
 use runi_model::contract::ValueRange;
 
 const DAY_NS: i128 = 86_400_000_000_000;
@@ -239,59 +240,4 @@ fn parse_instant(text: &str, zone: Option<&str>) -> Option<i128> {
         },
     };
     Some(i128::from(at.timestamp()) * 1_000_000_000 + i128::from(at.timestamp_subsec_nanos()))
-}
-
-/// Returns a number literal times `10^scale`, rounded down, and whether this is exact. Numbers that are too large become the largest or
-/// smallest possible value.
-pub(crate) fn scaled_number(text: &str, scale: i32) -> Option<(i128, bool)> {
-    let (digits, exponent) = match text.find(['e', 'E']) {
-        Some(at) => (text.get(..at)?, text.get(at + 1..)?.parse::<i32>().ok()?),
-        None => (text, 0),
-    };
-    let (negative, digits) = match digits.as_bytes().first()? {
-        b'-' => (true, digits.get(1..)?),
-        b'+' => (false, digits.get(1..)?),
-        _ => (false, digits),
-    };
-    let (integer, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    if integer.is_empty() && fraction.is_empty()
-        || !integer
-            .bytes()
-            .chain(fraction.bytes())
-            .all(|b| b.is_ascii_digit() || b == b'_')
-    {
-        return None;
-    }
-    let mut digits: Vec<u8> = integer
-        .bytes()
-        .chain(fraction.bytes())
-        .filter(|b| *b != b'_')
-        .map(|b| b - b'0')
-        .collect();
-    let shift = scale
-        .checked_add(exponent)?
-        .checked_sub(i32::try_from(fraction.bytes().filter(|b| *b != b'_').count()).ok()?)?;
-    // A negative shift removes digits at the end, and a positive shift appends zeros.
-    let cut = usize::try_from(shift.unsigned_abs())
-        .ok()
-        .filter(|_| shift < 0)
-        .unwrap_or(0)
-        .min(digits.len());
-    let exact = digits
-        .split_off(digits.len() - cut)
-        .iter()
-        .all(|digit| *digit == 0);
-    let mut mantissa = digits.iter().fold(0_i128, |value, digit| {
-        value.saturating_mul(10).saturating_add(i128::from(*digit))
-    });
-    for _ in 0..shift.max(0) {
-        if mantissa == 0 || mantissa == i128::MAX {
-            break;
-        }
-        mantissa = mantissa.saturating_mul(10);
-    }
-    if negative {
-        mantissa = -mantissa - i128::from(!exact);
-    }
-    Some((mantissa, exact))
 }

@@ -5,13 +5,14 @@ use super::enumeration::Allowed;
 use super::format::{Format, find_format};
 use super::pattern::Pattern;
 use super::text::is_text;
-use super::{PredicateCompiler, RuleInfo, RuleMask};
+use super::verdicts::RuleMask;
+use super::{PredicateCompiler, RuleInfo};
 use crate::error::EngineError;
-use crate::sql::CompiledExpr;
 use arrow::datatypes::{DataType, SchemaRef};
 use runi_model::contract::{Contract, Field, Key, OnFail, Reference, ValueRange};
 use runi_model::text::quoted;
 use runi_model::types::DataType as LangType;
+use runi_sql::CompiledExpr;
 use rustc_hash::FxHashMap;
 
 /// How to check one rule.

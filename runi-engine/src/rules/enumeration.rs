@@ -1,9 +1,10 @@
 //! Checks that texts are among those of an `enum(…)`, also inside of lists, structs and maps.
 
-use super::text::{failing, without_nulls};
+use super::text::failing;
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanBufferBuilder};
 use arrow::buffer::{BooleanBuffer, OffsetBuffer};
+use runi_io::batches::without_nulls;
 use runi_model::types::DataType;
 use rustc_hash::FxHashSet;
 
@@ -110,8 +111,8 @@ fn rows_of(rows: &ArrayRef, offsets: &OffsetBuffer<i32>, items: &BooleanBuffer) 
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::sql::types::to_arrow;
     use arrow::datatypes::{Field, Schema};
+    use runi_io::types::to_arrow;
     use std::sync::Arc;
 
     #[test]

@@ -1,13 +1,16 @@
 //! Checks the rules of a contract on a batch.
 
+use super::column_at;
 use super::compile::{Check, ColumnCheck, ContractRules};
-use super::text::{failing, without_nulls};
-use super::{Verdicts, column_at};
+use super::text::failing;
+use super::verdicts::Verdicts;
 use crate::error::EngineError;
-use crate::rows::CellFailures;
-use crate::sql::CompiledExpr;
 use arrow::array::{Array, RecordBatch};
 use arrow::buffer::BooleanBuffer;
+use runi_io::batches::without_nulls;
+use runi_io::rows::CellFailures;
+use runi_sql::CompiledExpr;
+use runi_sql::QueryError;
 use rustc_hash::FxHashMap;
 
 /// The rows whose cell could not be parsed, by column.
@@ -95,7 +98,7 @@ fn condition_violations(
     let rows = batch.num_rows();
     match condition.evaluate_bool(batch) {
         Ok(result) => Ok(without_nulls(!result.values(), &result)),
-        Err(error) if rows == 0 || matches!(error, EngineError::Plugin { .. }) => Err(error),
+        Err(error) if rows == 0 || matches!(error, QueryError::Plugin(_)) => Err(error.into()),
         Err(_) if rows == 1 => Ok(BooleanBuffer::new_set(1)),
         Err(_) => {
             let half = rows / 2;

@@ -1,9 +1,8 @@
 //! Explains why a row violates a rule.
 
-use super::ContractRules;
-use super::compile::Check;
-use crate::mask::canonical;
+use super::compile::{Check, ContractRules};
 use arrow::array::RecordBatch;
+use runi_io::canonical;
 use rustc_hash::FxHashSet;
 
 /// The maximum number of characters of a value in an explanation.

@@ -7,17 +7,15 @@
 //! Identities are exact for keys of at most 16 bytes (integers, dates, decimals, timestamps). Other keys have 128 bits of a BLAKE3 hash:
 //! among 10⁹ different keys, the probability of a collision is 1.5 · 10⁻²¹.
 
-use super::Verdicts;
-use super::hashing::Identities;
-use super::spill::{Entries, PARTITIONS, Partitions};
+use super::verdicts::Verdicts;
 use crate::error::EngineError;
-use crate::lock;
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, Float64Type, Int64Type, SchemaRef, UInt64Type};
+use arrow::datatypes::SchemaRef;
 use rayon::prelude::*;
+use runi_io::keys::{Entries, Identities, PARTITIONS, Partitions, ranks};
 use runi_model::contract::{Duplicates as Policy, Key};
+use runi_model::lock;
 use rustc_hash::FxHashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -166,7 +164,7 @@ impl KeyCollector {
                 }
             }
         }
-        lock(&self.partitions).add(&entries)
+        Ok(lock(&self.partitions).add(&entries)?)
     }
 
     /// Finds the keys that occur more than once, and removes all keys. The memory of the result is proportional to their number.
@@ -227,52 +225,6 @@ fn repeated(entries: &Entries, policy: Policy) -> FxHashMap<u128, u64> {
         .collect()
 }
 
-/// Numbers in the order of the values. A row with null is only kept if all others have null, too.
-pub(crate) fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, EngineError> {
-    let error = || EngineError::engine("cannot compare the rows of a key");
-    let null = if policy == Policy::KeepLast {
-        0
-    } else {
-        u64::MAX
-    };
-    // Each type of numbers and times fits into one of these, but large unsigned integers do not fit into the second one.
-    if *column.data_type() == DataType::UInt64 {
-        return Ok(column
-            .as_primitive::<UInt64Type>()
-            .iter()
-            .map(|value| value.unwrap_or(null))
-            .collect());
-    }
-    if column.data_type().is_floating() {
-        let floats = cast(column, &DataType::Float64).map_err(error())?;
-        // The bits of positive floats have their order, and those of negative ones the reverse order.
-        let rank = |value: f64| {
-            if value.is_sign_negative() {
-                !value.to_bits()
-            } else {
-                value.to_bits() | 1 << 63
-            }
-        };
-        return Ok(floats
-            .as_primitive::<Float64Type>()
-            .iter()
-            .map(|value| value.map_or(null, rank))
-            .collect());
-    }
-    // Only numbers of days cannot be cast directly.
-    let days = if *column.data_type() == DataType::Date32 {
-        &cast(column, &DataType::Int32).map_err(error())?
-    } else {
-        column
-    };
-    let numbers = cast(days, &DataType::Int64).map_err(error())?;
-    Ok(numbers
-        .as_primitive::<Int64Type>()
-        .iter()
-        .map(|value| value.map_or(null, |value| value as u64 ^ 1 << 63))
-        .collect())
-}
-
 fn column<'b>(batch: &'b RecordBatch, name: &str) -> Result<&'b ArrayRef, EngineError> {
     batch.column_by_name(name).ok_or_else(|| {
         EngineError::engine("cannot check a key")(format!("the batch has no column `{name}`"))
@@ -327,6 +279,6 @@ impl KeyColumns {
             .iter()
             .map(|name| column(batch, name).cloned())
             .collect::<Result<Vec<ArrayRef>, _>>()?;
-        self.identities.compute(&columns)
+        Ok(self.identities.compute(&columns)?)
     }
 }

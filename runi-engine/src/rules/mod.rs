@@ -6,19 +6,17 @@
 //!
 //! Null passes every rule except `required`.
 
-pub(crate) mod bounds;
+mod bounds;
 mod compile;
 mod enumeration;
 mod evaluate;
 pub(crate) mod explain;
 mod format;
 pub mod freshness;
-pub(crate) mod hashing;
 mod iso_codes;
 pub mod keys;
 mod pattern;
 pub mod references;
-pub(crate) mod spill;
 mod text;
 mod verdicts;
 
@@ -26,13 +24,12 @@ pub use bounds::Bounds;
 pub use compile::ContractRules;
 pub use format::{FORMATS, luhn_sum, mod97};
 pub use iso_codes::{COUNTRIES, CURRENCIES};
-pub(crate) use text::without_nulls;
 pub use verdicts::{RuleMask, Verdicts};
 
 use crate::error::EngineError;
-use crate::sql::CompiledExpr;
 use arrow::array::{ArrayRef, RecordBatch};
 use runi_model::contract::OnFail;
+use runi_sql::CompiledExpr;
 
 /// A rule of a contract. It has one bit in [`Verdicts`].
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,11 +6,12 @@
 //! If a source refers to itself, a row with a missing reference is not valid, so rows that refer to it become invalid too.
 //! [`mark_self_references`] finds the largest set of rows in which every reference exists.
 
-use super::hashing::Identities;
-use super::{RuleMask, Verdicts, column_at};
+use super::column_at;
+use super::verdicts::{RuleMask, Verdicts};
 use crate::error::EngineError;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::datatypes::DataType;
+use runi_io::keys::Identities;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 const CONTEXT: &str = "cannot check a reference";

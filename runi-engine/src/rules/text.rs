@@ -5,6 +5,7 @@ use arrow::array::{Array, ArrayAccessor, ArrayRef, AsArray, StringViewArray};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
+use runi_io::batches::without_nulls;
 
 /// Whether a column of this type can be tested as text.
 pub(crate) fn is_text(ty: &DataType) -> bool {
@@ -78,12 +79,4 @@ fn failing_views(array: &StringViewArray, passes: impl Fn(&str) -> bool) -> Bool
         }
         slot.1
     })
-}
-
-/// Removes the rows that are null, because the data under a null is undefined.
-pub(crate) fn without_nulls(rows: BooleanBuffer, array: &dyn Array) -> BooleanBuffer {
-    match array.logical_nulls() {
-        Some(nulls) => &rows & nulls.inner(),
-        None => rows,
-    }
 }

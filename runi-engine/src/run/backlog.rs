@@ -4,10 +4,10 @@
 //! rows of all later pieces have to wait. When these need too much memory, only the worker with the oldest piece continues. It waits only for
 //! the outputs to write its own rows, and never for other workers, so they can always continue later.
 
-use crate::batches::{Footprint, buffers};
-use crate::lock;
 use arrow::array::RecordBatch;
 use arrow::buffer::Buffer;
+use runi_io::batches::{Footprint, buffers};
+use runi_model::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;

@@ -4,11 +4,11 @@
 //! after the spool.
 
 use super::spool::SpoolWriter;
-use crate::batches::Footprint;
 use crate::error::EngineError;
-use crate::rows::Rows;
 use crate::rules::Verdicts;
 use crate::rules::keys::Position;
+use runi_io::batches::Footprint;
+use runi_io::rows::Rows;
 use std::path::Path;
 
 /// The limit for rows in memory, in bytes.

@@ -16,12 +16,12 @@ use super::tree::{BufferedContract, NodeStage, ReferenceCollector, Tree};
 use super::unstorable::Unstorable;
 use crate::error::EngineError;
 use crate::mask::{MaskKeys, MaskPlan};
-use crate::source::{OpenSource, ReadOptions, SourceSpec};
-use crate::sql::QuerySession;
-use crate::sql::types::to_arrow_schema;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::common::ScalarValue;
+use runi_io::StorageError;
+use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
+use runi_io::types::to_arrow_schema;
 use runi_model::contract::OnFail;
 use runi_model::ir::{
     Condition, ContractBinding, METADATA, Node, NodeId, NodeKind, Pipeline, QueryNode, Route,
@@ -31,6 +31,7 @@ use runi_model::record::StageKind;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::Bindings;
 use runi_model::types::{DataType, TimeUnit};
+use runi_sql::QuerySession;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -69,7 +70,11 @@ pub(crate) fn open_sources(
     let mut retries = 0;
     loop {
         match open_batch_sources(pipeline, context, read, &streamed) {
-            Err(error) if error.is_stale_snapshot() && retries < SNAPSHOT_RETRIES => retries += 1,
+            Err(EngineError::Storage(error))
+                if error.is_stale_snapshot() && retries < SNAPSHOT_RETRIES =>
+            {
+                retries += 1
+            }
             opened => return Ok(opened?.into_iter().chain(streamed).collect()),
         }
     }
@@ -97,18 +102,14 @@ fn open_batch_sources(
             read_before: context.read_before(source),
             needed: context.needed_rows(node.id),
             key: None,
+            interrupt: &context.interrupt,
         };
-        let found = match (
-            context
-                .connectors
-                .read_until(&spec, read, &context.interrupt),
-            contract,
-        ) {
-            (Err(EngineError::NoInput { .. }), Some(contract)) if source.previous => {
+        let found = match (context.connectors.read(&spec, read), contract) {
+            (Err(StorageError::NoInput { .. }), Some(contract)) if source.previous => {
                 OpenSource::empty(contract)
             }
             // The files may have been moved away after they were read.
-            (Err(EngineError::NoInput { .. }), Some(contract))
+            (Err(StorageError::NoInput { .. }), Some(contract))
                 if source.only_new
                     && !source.location.format.is_table()
                     && context.start.as_ref().is_some_and(Start::is_later) =>

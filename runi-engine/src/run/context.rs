@@ -3,17 +3,18 @@
 use super::position::Start;
 use super::slices::{Remote, StepSlice};
 use super::stream::StreamBatch;
-use crate::connector::Connectors;
 use crate::error::EngineError;
 use crate::mask::MaskKeys;
-use crate::quarantine::{Examples, QuarantineBuilder, SourcePrivacy};
-use crate::record::LastOutputs;
-use crate::sink::Claims;
-use crate::source::{Comparison, ReadBefore};
-use crate::sql::{CompiledExpr, DataFusionEngine, Evaluation};
+use crate::quarantine::{Examples, QuarantineBuilder};
 use arrow::datatypes::SchemaRef;
+use runi_io::commit::Claims;
+use runi_io::connector::Connectors;
+use runi_io::redaction::SourcePrivacy;
+use runi_io::run_log::LastOutputs;
+use runi_io::source::{Comparison, ReadBefore};
 use runi_model::ir::{NodeId, SourceNode};
 use runi_model::sql::Bindings;
+use runi_sql::{CompiledExpr, DataFusionEngine, Evaluation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub(crate) struct RunContext {
     pub(crate) project: String,
     /// The sinks that add rows even if an earlier run has added them.
     pub(crate) again: BTreeSet<String>,
-    /// See [`Rerun::is_requested`](super::Rerun::is_requested).
+    /// See [`Rerun::is_requested`](super::rerun::Rerun::is_requested).
     pub(crate) anew: bool,
     /// `None` unless a source has `since=`.
     pub(crate) start: Option<Start>,
@@ -34,7 +35,7 @@ pub(crate) struct RunContext {
     pub(crate) stream: Option<Arc<StreamBatch>>,
     pub(crate) claims: Claims,
     pub(crate) last_outputs: Arc<LastOutputs>,
-    /// See [`SourceSpec::needed`](crate::source::SourceSpec::needed), by source.
+    /// See [`SourceSpec::needed`](runi_io::source::SourceSpec::needed), by source.
     pub(crate) needed_rows: BTreeMap<NodeId, Vec<Comparison>>,
     pub(crate) root: PathBuf,
     pub(crate) spool_dir: PathBuf,
@@ -88,7 +89,7 @@ impl RunContext {
         schema: &SchemaRef,
         bindings: &Bindings,
     ) -> Result<CompiledExpr, EngineError> {
-        DataFusionEngine::shared().compile(sql, schema, bindings, self.evaluation.clone())
+        Ok(DataFusionEngine::shared().compile(sql, schema, bindings, self.evaluation.clone())?)
     }
 
     /// Returns true if the worker should stop because another one has failed.

@@ -6,8 +6,8 @@ use super::quarantine_writer::Quarantined;
 use super::sink_writer::ToSink;
 use super::tree::Tree;
 use crate::error::EngineError;
-use crate::lock;
 use runi_model::ir::NodeId;
+use runi_model::lock;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

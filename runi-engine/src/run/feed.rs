@@ -5,8 +5,6 @@
 //! could deadlock. See `docs/adr/0002-own-row-pipeline.md`.
 
 use super::spool::Spooled;
-use crate::compact::compact;
-use crate::lock;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::{Session, TableProvider};
@@ -25,6 +23,8 @@ use datafusion::physical_plan::{
 };
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use runi_model::lock;
+use runi_sql::compact;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::mpsc;

@@ -11,16 +11,19 @@ use super::since::{Counts, position_name};
 use super::sink_writer::SinkWriter;
 use super::tree::NodeStage;
 use super::verdict::{NodeCounts, verdicts};
-use crate::connector::display_path;
 use crate::error::EngineError;
-use crate::lock;
-use crate::sink::{Batch, Outcome, PublishJournal, Running, SinkSpec, Staged};
-use crate::source::{Drift, OpenSource};
+use runi_io::StorageError;
+use runi_io::commit::{Outcome, PublishJournal, Running};
+use runi_io::sink::{Batch, SinkSpec, Staged};
+use runi_io::source::local::display_path;
+use runi_io::source::{Drift, OpenSource};
 use runi_model::ir::{Node, NodeId, NodeKind, Pipeline, SourceNode};
+use runi_model::lock;
 use runi_model::record::{
     DriftRecord, FileRecord, NotWritten, RunError, RunRecord, RunStatus, StageRecord,
     UnwrittenRecord, VerdictRecord,
 };
+use runi_sql::DataFusionSinkQueries;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -63,7 +66,8 @@ pub(crate) fn open_sinks(
             &context.root,
             &context.run_id,
             &context.interrupt,
-        );
+        )
+        .with_query_engine(Arc::new(DataFusionSinkQueries));
         let spec = SinkSpec {
             again: context.again.contains(&sink.name),
             claims: context.claims.clone(),
@@ -137,12 +141,13 @@ pub(crate) fn finish(
                 message: error.to_string(),
             });
             // If a source has changed, its rows may be incomplete. A stream reads the same records again.
-            let reasons =
-                if matches!(error, EngineError::Changed { .. }) || context.stream.is_some() {
-                    Vec::new()
-                } else {
-                    with_rows(quarantined)
-                };
+            let reasons = if matches!(error, EngineError::Storage(StorageError::Changed { .. }))
+                || context.stream.is_some()
+            {
+                Vec::new()
+            } else {
+                with_rows(quarantined)
+            };
             return match publish(
                 pipeline,
                 reasons,
@@ -152,7 +157,9 @@ pub(crate) fn finish(
                 record,
                 journal,
             ) {
-                Err(unfinished @ EngineError::Incomplete { .. }) => Err(unfinished),
+                Err(unfinished @ EngineError::Storage(StorageError::Incomplete { .. })) => {
+                    Err(unfinished)
+                }
                 // The first error has caused the failure of the run.
                 _ => Err(error),
             };
@@ -279,7 +286,7 @@ fn publish(
             u64::try_from((now - context.evaluation.clock.0).num_milliseconds()).unwrap_or(0);
         let mut planned = RunRecord {
             status,
-            finished_at: crate::record::rfc3339(now),
+            finished_at: runi_io::run_log::rfc3339(now),
             duration_ms,
             ..record.clone()
         };
@@ -291,9 +298,9 @@ fn publish(
         alerts: pipeline.alerts.clone(),
     });
     let (outcome, written) =
-        crate::sink::publish(&context.root, &context.connectors, outputs, batch, running)?;
+        runi_io::commit::publish(&context.root, &context.connectors, outputs, batch, running)?;
     *journal = Some(written);
-    let refused = outcome.error(record);
+    let refused = outcome.error(record).map(EngineError::from);
     let Outcome { written, unwritten } = outcome;
     record.outputs = written;
     record.unwritten.extend(unwritten);
@@ -467,11 +474,11 @@ fn move_positions(
                 let message = format!(
                     "has a row from the future: {position}; later rows would be left out. Quarantine such rows with a rule"
                 );
-                return Err(EngineError::BadInput {
+                return Err(EngineError::Storage(StorageError::BadInput {
                     source_name: name.clone(),
                     file: name.clone(),
                     message,
-                });
+                }));
             }
             Some((position, false)) => record.positions.insert(position_name, position),
             // It is empty as long as no row has a value.

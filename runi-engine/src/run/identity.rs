@@ -1,17 +1,20 @@
 //! The identity of the batch that a run processes.
 
-use super::Rewrites;
 use super::context::RunContext;
-use crate::digest;
 use crate::error::EngineError;
-use crate::record::LastOutputs;
-use crate::sink::Batch;
+use runi_io::digests::digest;
+use runi_io::digests::directory_digest;
+use runi_io::rewrites::Rewrites;
+use runi_io::run_log::LastOutputs;
+use runi_io::sink::Batch;
 use runi_model::contract::Mask;
+use runi_model::glob::parents;
 use runi_model::ir::{
     ContractBinding, Format, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in,
 };
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -63,7 +66,7 @@ pub(crate) fn identity(
         }
     };
     let inputs = &inputs.iter().map(original).collect::<Vec<_>>();
-    crate::sink::add_partition_files(&mut written.by_path, inputs);
+    add_partition_files(&mut written.by_path, inputs);
     let (mut read, mut scenarios) = (Vec::new(), vec![scenario_digest(pipeline)]);
     for input in inputs {
         let path = place(pipeline, input);
@@ -181,4 +184,38 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
 fn hash(value: &impl Serialize) -> String {
     // Writing these values to memory cannot fail.
     digest(blake3::hash(&serde_json::to_vec(value).unwrap_or_default()))
+}
+
+/// Adds an entry for each file of a partition to `written`, which has the digest and the batch of outputs by their paths. The run log only
+/// has one digest for a directory, so this needs all of its files among the `inputs`.
+pub(crate) fn add_partition_files(
+    written: &mut HashMap<String, (String, BatchRecord)>,
+    inputs: &[FileRecord],
+) {
+    let mut by_directory: BTreeMap<&str, Vec<&FileRecord>> = BTreeMap::new();
+    for input in inputs {
+        if let Some(directory) = parents(&input.path).rfind(|parent| written.contains_key(*parent))
+        {
+            by_directory.entry(directory).or_default().push(input);
+        }
+    }
+    for (directory, files) in by_directory {
+        let found = directory_digest(
+            directory,
+            files
+                .iter()
+                .map(|file| (file.path.as_str(), file.digest.as_str())),
+        );
+        if let Some((_, batch)) = written
+            .get(directory)
+            .filter(|(digest, _)| *digest == found)
+            .cloned()
+        {
+            written.extend(
+                files
+                    .into_iter()
+                    .map(|file| (file.path.clone(), (file.digest.clone(), batch.clone()))),
+            );
+        }
+    }
 }

@@ -6,14 +6,17 @@
 
 use super::contract_stage::ContractStage;
 use super::executor::{Executor, join};
-use crate::batches::Footprint;
 use crate::error::EngineError;
-use crate::lock;
-use crate::rows::{CellFailures, Rows};
 use crate::rules::keys::Position;
-use crate::source::{Decoded, Drift, InputFile, Piece, SourceReader, SourceSpec, WARN_ABOUT_DRIFT};
+use runi_io::StorageError;
+use runi_io::batches::Footprint;
+use runi_io::rows::{CellFailures, Rows};
+use runi_io::source::{
+    Decoded, Drift, InputFile, Piece, SourceReader, SourceSpec, WARN_ABOUT_DRIFT,
+};
 use runi_model::contract::Contract;
 use runi_model::ir::{NodeId, NodeKind, SourceNode};
+use runi_model::lock;
 use runi_model::types::DataType;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -136,6 +139,7 @@ impl Executor {
             read_before,
             needed,
             key: None,
+            interrupt: &self.context.interrupt,
         };
         Ok(self
             .context
@@ -254,17 +258,17 @@ struct HeldPiece {
 }
 
 impl SourceReader for HeldSource {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
+    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
         Ok(lock(&self.pieces)
             .pop_front()
             .map(|piece| Box::new(piece) as Box<dyn Piece>))
     }
 
-    fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
+    fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
         self.source.finish()
     }
 
-    fn check_unchanged(&self) -> Result<(), EngineError> {
+    fn check_unchanged(&self) -> Result<(), StorageError> {
         self.source.check_unchanged()
     }
 
@@ -282,7 +286,7 @@ impl Piece for HeldPiece {
         self.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, EngineError> {
+    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
         Ok(self.batches.pop_front())
     }
 }

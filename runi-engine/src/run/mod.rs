@@ -28,8 +28,7 @@ mod promote;
 mod quarantine_writer;
 mod query;
 mod rerun;
-mod rewrites;
-mod secret;
+pub(crate) mod rewrites;
 mod shown;
 mod since;
 mod sink_stage;
@@ -51,37 +50,38 @@ pub(crate) use identity::series;
 pub use progress::Progress;
 pub use promote::Promotion;
 pub use rerun::{ForcedSinks, Rerun, UnknownSinkError};
-pub(crate) use rewrites::{Reader, Rewrites};
-pub use secret::{GivenSecret, SecretOrigin, SecretOrigins, encryption_key};
-pub(crate) use secret::{existing_key, password, read_secret};
 pub use slices::{Connection, StepSlice, serve_step};
-pub(crate) use stream::catch_up;
-pub use stream::{Stream, StreamOptions, follow, follow_watched};
+pub(crate) use stream::drive::catch_up;
+pub use stream::drive::{follow, follow_watched};
+pub use stream::{Stream, StreamOptions};
 pub use turn::Turn;
 
-use crate::alerts;
-use crate::connector::Connectors;
 use crate::error::EngineError;
-use crate::plugin::PluginCalls;
-use crate::quarantine::{Example, Examples, SourcePrivacy};
-use crate::record::{LastOutputs, RunLog};
-use crate::sink::{Claims, PublishJournal, Unfinished};
-use crate::source::{OpenSource, ReadOptions};
-use crate::sql::{Evaluation, QuerySession, RunClock, SessionOptions};
+use crate::quarantine::{Example, Examples};
 use context::RunContext;
 use executor::{Executor, ExecutorSettings, Senders};
 use needed_rows::needed_rows;
 use position::Start;
 use quarantine_writer::QuarantineWriter;
+use runi_io::commit::{Claims, PublishJournal};
+use runi_io::connector::Connectors;
+use runi_io::redaction::SourcePrivacy;
+use runi_io::run_log::{LastOutputs, RunLog};
+use runi_io::secret::SecretOrigins;
+use runi_io::source::{OpenSource, ReadOptions};
+use runi_io::{StorageError, Unfinished, alerts};
 use runi_model::document::DocumentVersion;
 use runi_model::graph::Graph;
 use runi_model::ir::{NodeId, NodeKind, Pipeline, RecordFormat};
 use runi_model::record::{DriftRecord, ReplayedRecord, RunError, RunRecord, RunStatus};
+use runi_sql::plugin::PluginCalls;
+use runi_sql::{Evaluation, QuerySession, RunClock, SessionOptions};
 use sink_writer::SinkWriter;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use stream::StreamBatch;
 use tokio::sync::Notify;
@@ -132,7 +132,7 @@ pub struct RunOptions {
 
 impl RunOptions {
     #[must_use]
-    pub fn new(root: impl Into<PathBuf>) -> Self {
+    pub fn new(root: impl Into<PathBuf>, connectors: Connectors) -> Self {
         Self {
             root: root.into(),
             project: String::new(),
@@ -140,7 +140,7 @@ impl RunOptions {
             rerun: Rerun::No,
             replayed: Vec::new(),
             stream: StreamOptions::default(),
-            connectors: Connectors::default(),
+            connectors,
             workers: None,
             memory_limit: 1 << 30,
             buffer_bytes: 64 << 20,
@@ -209,7 +209,7 @@ fn run_batch(
         interval: pipeline.during.clone(),
         status: RunStatus::Failed,
         error: None,
-        started_at: crate::record::rfc3339(clock.0),
+        started_at: runi_io::run_log::rfc3339(clock.0),
         finished_at: String::new(),
         duration_ms: 0,
         stages: Vec::new(),
@@ -274,7 +274,7 @@ fn run_batch(
         code: error.code().to_owned(),
         message: error.to_string(),
     });
-    record.finished_at = crate::record::rfc3339(RunClock::now().0);
+    record.finished_at = runi_io::run_log::rfc3339(RunClock::now().0);
     record.duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     spans::record_outcome(&span, &record);
     let log = RunLog::at(&options.root);
@@ -286,15 +286,18 @@ fn run_batch(
         None => ("the run has ended", "`runi runs` does not show it"),
     };
     let not_logged = |done, next| {
-        move |error| EngineError::NotLogged {
-            done,
-            what: "the run log",
-            next,
-            error: Box::new(error),
+        move |error| {
+            EngineError::Storage(StorageError::NotLogged {
+                done,
+                what: "the run log",
+                next,
+                error: Box::new(error),
+            })
         }
     };
     // Waiting is not a failure that anybody has to know.
-    let is_waiting = options.waits && matches!(error, Some(EngineError::Busy { .. }));
+    let is_waiting =
+        options.waits && matches!(error, Some(EngineError::Storage(StorageError::Busy { .. })));
     let is_skipped =
         is_quiet && record.status == RunStatus::Succeeded && record.rows_quarantined() == 0;
     let is_recorded = options.recorded
@@ -361,8 +364,8 @@ fn attempt(
         Some(start) => &*since::with_positions(pipeline, start)?,
         None => pipeline,
     };
-    let mask_keys = secret::mask_keys(pipeline, &options.secrets, &options.root)?;
-    let spools = crate::sink::TempDirectory::create(&options.root)?;
+    let mask_keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
+    let spools = runi_io::temp::TempDirectory::create(&options.root)?;
     let privacy = Arc::new(SourcePrivacy::new(pipeline));
     let plugins = PluginCalls::new(!privacy.has_any_sensitive());
     let evaluation = Evaluation::new(clock, options.memory_limit).with_plugins(plugins);
@@ -452,7 +455,7 @@ fn attempt(
     });
     is_done.store(true, Relaxed);
     // The optimizer ignores the errors of constants.
-    let result = result.and_then(|()| context.evaluation.check_plugins());
+    let result = result.and_then(|()| Ok(context.evaluation.check_plugins()?));
     match result {
         // A worker inside of a long join does not notice the signal in time. Abandon it, because nothing is published anyway.
         Err(EngineError::Interrupted) => {
@@ -488,13 +491,13 @@ fn recover(pipeline: &Pipeline, options: &RunOptions) -> Result<(), EngineError>
     if !options.recorded {
         return Ok(());
     }
-    let unfinished = crate::sink::recover(&options.root, &options.connectors)?.unfinished;
+    let unfinished = runi_io::commit::recover(&options.root, &options.connectors)?.unfinished;
     let found = unfinished
         .into_iter()
         .find(|unfinished| concerns(unfinished, pipeline, &options.connectors));
     found.map_or_else(
-        || Rewrites::recover(&pipeline.environment, options),
-        |unfinished| Err(EngineError::Unfinished(unfinished)),
+        || rewrites::recover(&pipeline.environment, options),
+        |unfinished| Err(EngineError::Storage(StorageError::Unfinished(unfinished))),
     )
 }
 

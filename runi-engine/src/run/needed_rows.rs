@@ -2,10 +2,10 @@
 //!
 //! If the first step only keeps some rows, a database or a table with partitions does not have to send the others.
 
-use crate::source::{Comparison, contract_schema};
-use crate::sql::{DataFusionEngine, Evaluation};
+use runi_io::source::{Comparison, contract_schema};
 use runi_model::contract::Contract;
 use runi_model::ir::{Node, NodeId, NodeKind, Pipeline, Route, RowAction, RowsNode, SourceNode};
+use runi_sql::{DataFusionEngine, Evaluation};
 use std::collections::BTreeMap;
 
 /// What is true for all rows of a source that matter for the results. A source is missing if all of its rows matter, for example because

@@ -8,12 +8,13 @@ use super::RunOptions;
 use super::identity::{place, series};
 use super::since::{Buckets, Counts, position_name};
 use super::stream::State;
-use crate::connector::Target;
 use crate::error::EngineError;
-use crate::quarantine::SourcePrivacy;
-use crate::sink::{NO_POSITION, NewPosition, PositionChange};
-use crate::source::{Read, ReadBefore, Seen};
 use chrono::{DateTime, Utc};
+use runi_io::StorageError;
+use runi_io::connector::Target;
+use runi_io::redaction::SourcePrivacy;
+use runi_io::sink::{NO_POSITION, NewPosition, PositionChange};
+use runi_io::source::{Read, ReadBefore, Seen};
 use runi_model::diagnostics::quoted_list;
 use runi_model::document::DocumentVersion;
 use runi_model::ir::{Format, Pipeline, Route, SinkNode, SourceNode, WriteMode};
@@ -272,11 +273,11 @@ impl Start {
                 "is another table than earlier runs have read, so their position would skip its older rows; delete the tables of the scenario to \
                  load them anew, or go on from this position: `runi run {slug} --accept-gaps`"
             );
-            return Err(EngineError::BadInput {
+            return Err(EngineError::Storage(StorageError::BadInput {
                 source_name: input.name.clone(),
                 file: name(input),
                 message,
-            });
+            }));
         }
         let inputs = batch.map(|batch| batch.inputs.clone());
         // Without a new position, the next run would meet the same gap.
@@ -518,11 +519,10 @@ pub(super) fn stored(
         location: &location,
         series: &series(&options.project, pipeline),
     };
-    let Some(bytes) = options
-        .connectors
-        .get(&location)?
-        .position(&target, &sink.name)?
-    else {
+    let Some(store) = options.connectors.get(&location)?.checkpoints() else {
+        return Ok(Position::default());
+    };
+    let Some(bytes) = store.checkpoint(&target, &sink.name)? else {
         return Ok(Position::default());
     };
     Position::decode(&bytes).map_err(|error| {

@@ -3,20 +3,24 @@
 //! The rows are read and written again, and not copied as files, because tables and databases need commits of their own. The same rows result in
 //! the same bytes, so a file does not change.
 
+use super::RunOptions;
 use super::build::written_schema;
 use super::identity::{identity, series};
-use crate::connector::OwnPlace;
 use crate::error::EngineError;
 use crate::quarantine;
-use crate::record::{LastOutputs, RunLog, rfc3339};
-use crate::run::RunOptions;
-use crate::sink::{Batch, Running, SinkSpec, Staged, directory_digest};
-use crate::source::{ReadOptions, SourceSpec, contract_of};
 use chrono::{DateTime, Utc};
+use runi_io::commit::Running;
+use runi_io::connector::{OwnPlace, contract_of};
+use runi_io::digests::directory_digest;
+use runi_io::run_log::{LastOutputs, RunLog, rfc3339};
+use runi_io::sink::{Batch, SinkSpec, Staged};
+use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, DriftPolicy, OnFail};
 use runi_model::ir::{Pipeline, Route, SinkNode};
 use runi_model::record::RunRecord;
+use runi_sql::DataFusionSinkQueries;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The outputs of a run that another environment gets.
@@ -117,7 +121,7 @@ impl Promotion<'_> {
     /// Publishes the outputs, and adds a run to the log.
     ///
     /// # Errors
-    /// When an output cannot be published. Unless the error is [`EngineError::Incomplete`], all outputs of the scenario are as before.
+    /// When an output cannot be published. Unless the error is [`StorageError::Incomplete`], all outputs of the scenario are as before.
     pub fn publish(
         &self,
         staged: StagedPromotion,
@@ -149,14 +153,14 @@ impl Promotion<'_> {
             record: record.clone(),
             alerts: Vec::new(),
         };
-        let (outcome, journal) = crate::sink::publish(
+        let (outcome, journal) = runi_io::commit::publish(
             &options.root,
             &options.connectors,
             outputs,
             &batch,
             Some(running),
         )?;
-        let refused = outcome.error(&record);
+        let refused = outcome.error(&record).map(EngineError::from);
         outcome.describe(&mut record);
         RunLog::at(&options.root).append(&record)?;
         journal.remove();
@@ -192,6 +196,7 @@ impl Promotion<'_> {
             read_before: None,
             needed: &[],
             key: key.as_ref(),
+            interrupt: &options.interrupt,
         };
         let changed = || {
             let why = format!(
@@ -204,7 +209,8 @@ impl Promotion<'_> {
             .connectors
             .get(&location)?
             .read(&written, &ReadOptions::default())?;
-        let spec = SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt);
+        let spec = SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt)
+            .with_query_engine(Arc::new(DataFusionSinkQueries));
         let mut target = options.connectors.write(&spec)?;
         while let Some(mut piece) = source.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {
@@ -240,6 +246,6 @@ impl Promotion<'_> {
         if !is_unchanged {
             return Err(changed());
         }
-        target.finish()
+        Ok(target.finish()?)
     }
 }

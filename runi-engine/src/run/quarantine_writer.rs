@@ -2,11 +2,10 @@
 
 use super::context::RunContext;
 use super::meter::Meter;
-use crate::batches::{Footprint, buffers, divide};
-use crate::connector::Sink;
 use crate::error::EngineError;
-use crate::sink::{SinkSpec, Staged};
 use arrow::array::RecordBatch;
+use runi_io::batches::{Footprint, buffers, divide};
+use runi_io::sink::{Sink, SinkSpec, Staged};
 use runi_model::ir::{Format, Pipeline, Route, SinkNode};
 use runi_model::record::StageKind;
 use std::collections::BTreeMap;
@@ -125,6 +124,7 @@ impl WriterThread {
             key: None,
             interrupt: Arc::clone(&self.context.interrupt),
             claims: self.context.claims.clone(),
+            query_engine: None,
         };
         let meter = Meter::new(name, StageKind::Sink, Vec::new(), Vec::new());
         let sink = meter
@@ -197,7 +197,7 @@ impl WriterThread {
             {
                 meter.add_input(batch.num_rows());
                 if *is_flat {
-                    sink.write(&crate::quarantine::flatten(&batch)?)?
+                    sink.write(&runi_io::canonical::flatten(&batch)?)?
                 } else {
                     sink.write(&batch)?
                 }

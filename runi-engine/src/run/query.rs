@@ -2,7 +2,6 @@
 
 use super::feed::FeedExec;
 use crate::error::EngineError;
-use crate::sql::{LoadedInput, QuerySession, Wrapped, leave_out};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
@@ -18,6 +17,7 @@ use datafusion::physical_plan::{
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use runi_model::ir::QueryNode;
+use runi_sql::{LoadedInput, QuerySession, Wrapped, leave_out};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -125,7 +125,7 @@ impl QueryPlan {
         let explained = |batches: SendableRecordBatchStream| {
             let stage = stage.to_owned();
             batches
-                .map_err(move |error| QuerySession::failure(&stage, &error))
+                .map_err(move |error| QuerySession::failure(&stage, &error).into())
                 .boxed()
         };
         Ok(start()

@@ -2,7 +2,8 @@
 //! decides whether an error may quote a plugin.
 
 use crate::error::EngineError;
-use crate::quarantine::SourcePrivacy;
+use runi_io::StorageError;
+use runi_io::redaction::SourcePrivacy;
 use runi_model::record::RunRecord;
 
 pub(super) fn record(record: &mut RunRecord, privacy: &SourcePrivacy) {
@@ -17,32 +18,41 @@ pub(super) fn record(record: &mut RunRecord, privacy: &SourcePrivacy) {
 }
 
 pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError {
+    match error {
+        EngineError::Storage(_) | EngineError::Engine { .. } => {
+            storage_error(error.into(), privacy).into()
+        }
+        other => other,
+    }
+}
+
+fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {
     let shown = |source: &str, text: &str| privacy.shown_path(source, text).into_owned();
     match error {
-        EngineError::BadInput {
+        StorageError::BadInput {
             source_name,
             file,
             message,
         } => {
             let (file, message) = (shown(&source_name, &file), shown(&source_name, &message));
-            EngineError::BadInput {
+            StorageError::BadInput {
                 source_name,
                 file,
                 message,
             }
         }
-        EngineError::BadShape {
+        StorageError::BadShape {
             code,
             source_name,
             file,
             message,
-        } => EngineError::BadShape {
+        } => StorageError::BadShape {
             code,
             file: shown(&source_name, &file),
             source_name,
             message,
         },
-        EngineError::Plugin { reading, error } => EngineError::Plugin {
+        StorageError::Plugin { reading, error } => StorageError::Plugin {
             reading: reading.map(|(source, file)| (source.clone(), shown(&source, &file))),
             error: if privacy.has_any_sensitive() {
                 error
@@ -50,20 +60,20 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
                 Box::new(error.revealed())
             },
         },
-        EngineError::Changed { source_name, file } => EngineError::Changed {
+        StorageError::Changed { source_name, file } => StorageError::Changed {
             file: shown(&source_name, &file),
             source_name,
         },
-        EngineError::Drift {
+        StorageError::Drift {
             source_name,
             contract,
             details,
-        } => EngineError::Drift {
+        } => StorageError::Drift {
             details: shown(&source_name, &details),
             source_name,
             contract,
         },
-        EngineError::NoInput {
+        StorageError::NoInput {
             source_name,
             pattern,
             nearest,
@@ -71,13 +81,13 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
             // The name can be that of a directory.
             let is_open =
                 |name: &String| shown(&source_name, &format!("{name}/")) == format!("{name}/");
-            EngineError::NoInput {
+            StorageError::NoInput {
                 nearest: nearest.filter(is_open),
                 source_name,
                 pattern,
             }
         }
-        EngineError::Io {
+        StorageError::Io {
             action,
             path,
             source,
@@ -94,19 +104,19 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
                     )
                 })
                 .unwrap_or(path);
-            EngineError::Io {
+            StorageError::Io {
                 action,
                 path,
                 source,
             }
         }
-        EngineError::Engine { context, message } => EngineError::Engine {
+        StorageError::Engine { context, message } => StorageError::Engine {
             context: privacy.shown_text(&context).into_owned(),
             message: privacy.shown_text(&message).into_owned(),
         },
-        EngineError::Incomplete { paths, error } => EngineError::Incomplete {
+        StorageError::Incomplete { paths, error } => StorageError::Incomplete {
             paths,
-            error: Box::new(self::error(*error, privacy)),
+            error: Box::new(storage_error(*error, privacy)),
         },
         other => other,
     }

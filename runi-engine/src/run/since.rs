@@ -5,10 +5,11 @@
 
 use super::position::Start;
 use crate::error::EngineError;
-use crate::sql::types::to_arrow;
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::compute::{cast, max};
 use arrow::datatypes::{DataType, Int64Type, TimeUnit};
+use runi_io::StorageError;
+use runi_io::types::to_arrow;
 use runi_model::ir::{NodeKind, Pipeline, Route, RowAction, SINCE, Since, SourceNode, WriteMode};
 use runi_model::scalar::Duration;
 use runi_model::sql::{Binding, quote_name};
@@ -241,9 +242,9 @@ fn read_in_another_way(source: &str, path: &str, since: &str) -> EngineError {
         "was read in another way by earlier runs, without `since={since}`, so all of its rows would be added again; to start anew, remove the rows \
          from the target and run with `--rerun`"
     );
-    EngineError::BadInput {
+    EngineError::Storage(StorageError::BadInput {
         source_name: source.to_owned(),
         file: path.to_owned(),
         message,
-    }
+    })
 }

@@ -7,14 +7,14 @@ use super::tree::BufferedContract;
 use super::unstorable::Unstorable;
 use crate::error::EngineError;
 use crate::mask::MaskPlan;
-use crate::rows::{DELETED, Rows};
 use crate::rules::keys::Position;
-use crate::rules::without_nulls;
-use crate::sql::CompiledExpr;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{Field, Fields, Schema};
 use datafusion::common::ScalarValue;
+use runi_io::batches::without_nulls;
+use runi_io::rows::{DELETED, Rows};
+use runi_sql::CompiledExpr;
 use rustc_hash::FxHashSet;
 use std::sync::Arc;
 

@@ -4,11 +4,10 @@
 //! channel is bounded: a slow output slows down the readers instead of filling the memory.
 
 use super::backlog::HeldMemory;
-use crate::batches::divide;
-use crate::connector::Sink;
 use crate::error::EngineError;
-use crate::sink::Staged;
 use arrow::array::RecordBatch;
+use runi_io::batches::divide;
+use runi_io::sink::{Sink, Staged};
 use std::collections::BTreeMap;
 use std::thread::JoinHandle;
 use tokio::sync::mpsc;
@@ -108,13 +107,13 @@ fn write_all(
         }
     }
     // There are only gaps if the run has failed. Then its outputs are dropped anyway.
-    sink.finish()
+    Ok(sink.finish()?)
 }
 
 fn write(sink: &mut dyn Sink, batches: &[RecordBatch]) -> Result<(), EngineError> {
     // Several columns can share one copy of a long text, but an output needs a copy for each.
-    batches
+    Ok(batches
         .iter()
         .flat_map(|batch| divide(batch, usize::MAX))
-        .try_for_each(|batch| sink.write(&batch))
+        .try_for_each(|batch| sink.write(&batch))?)
 }

@@ -1,13 +1,13 @@
 //! Encrypted temporary files for rows that do not stay in memory.
 
-use crate::compact::compact;
 use crate::error::EngineError;
-use crate::sealed::SealedFile;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::ipc::writer::StreamWriter;
+use runi_io::sealed::SealedFile;
+use runi_sql::compact;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -5,14 +5,14 @@ use super::meter::Meter;
 use super::output::Output;
 use super::slices::RemoteRows;
 use crate::error::EngineError;
-use crate::rows::Rows;
-use crate::sql::{SizeLimits, TooLarge};
 use crate::steps::{FailedRows, RowStep};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::SchemaRef;
+use runi_io::rows::Rows;
 use runi_model::contract::OnFail;
 use runi_model::ir::RowsNode;
 use runi_model::record::StageKind;
+use runi_sql::{SizeLimits, TooLarge};
 use rustc_hash::FxHashSet;
 use std::sync::Arc;
 

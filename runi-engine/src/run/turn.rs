@@ -1,7 +1,7 @@
 //! Lets a run compute its rows early, but publish them only after the runs before it.
 
 use crate::error::EngineError;
-use crate::lock;
+use runi_model::lock;
 use std::sync::{Condvar, Mutex, PoisonError};
 
 /// The right of a run to publish.

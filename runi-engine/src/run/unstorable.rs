@@ -1,12 +1,12 @@
 //! Finds values that the format of a sink cannot store. Their rows are quarantined, because any replacement would be a different value.
 
 use crate::quarantine::Reason;
-use crate::rules::without_nulls;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float16Type, Float32Type, Float64Type, SchemaRef};
 use memchr::memchr;
+use runi_io::batches::without_nulls;
 use runi_model::contract::Mask;
 use runi_model::ir::{Format, Location, SinkColumn};
 
@@ -198,12 +198,12 @@ fn flawed(array: &ArrayRef, flaw: Flaw) -> Option<BooleanBuffer> {
                 memchr(0, texts.value(row).as_bytes()).is_some()
             })
         }
-        ty if flaw == Flaw::ZeroByte && crate::json::is_json(ty) => {
+        ty if flaw == Flaw::ZeroByte && runi_io::json::is_json(ty) => {
             // After two backslashes, `u0000` is plain text.
             let has_zero = |text: &str| {
                 text.contains(r"\u0000") && text.split(r"\\").any(|part| part.contains(r"\u0000"))
             };
-            crate::json::texts(array)
+            runi_io::json::texts(array)
                 .ok()?
                 .iter()
                 .map(|text| text.is_some_and(has_zero))

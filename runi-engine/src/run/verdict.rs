@@ -1,9 +1,9 @@
 //! Checks the row counts of a run against thresholds and assertions.
 
 use crate::error::EngineError;
-use crate::sql::eval_assertion;
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::VerdictRecord;
+use runi_sql::eval_assertion;
 
 /// The row counts of a node.
 pub(crate) struct NodeCounts {

@@ -6,11 +6,12 @@
 mod early;
 mod order;
 
-use crate::error::{Blame, EngineError};
+use crate::error::EngineError;
 use crate::run::{Progress, RunOptions, RunOutcome, catch_up, run};
 use early::EarlyRun;
 use order::Order;
 use runi_http::RetryPolicy;
+use runi_io::{Blame, StorageError};
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRun, NotRunReason, RunStatus};
 use std::collections::BTreeMap;
@@ -205,7 +206,11 @@ fn with_retries(
             on_event(Event::Finished(&outcome));
             outcome
         };
-        let wait = if options.waits && matches!(outcome.error, Some(EngineError::Busy { .. })) {
+        let wait = if options.waits
+            && matches!(
+                outcome.error,
+                Some(EngineError::Storage(StorageError::Busy { .. }))
+            ) {
             lock_backoff.next_delay()
         } else {
             let Some(wait) = next_attempt(pipeline, &outcome, failures) else {

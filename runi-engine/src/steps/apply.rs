@@ -2,19 +2,18 @@
 
 use super::isolate::{Evaluated, evaluate};
 use super::{Action, EVAL, FailedRows, RowStep, StepOutput, Target};
-use crate::batches::batch_of;
 use crate::error::EngineError;
 use crate::quarantine::Reason;
-use crate::rows::Rows;
-use crate::rules::without_nulls;
-use crate::sql::CompiledExpr;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Scalar, UInt32Array, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::filter;
 use arrow::compute::kernels::zip::zip;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
+use runi_io::batches::{batch_of, without_nulls};
+use runi_io::rows::Rows;
 use runi_model::contract::OnFail;
+use runi_sql::CompiledExpr;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use super::{Action, RowStep, Target, ThenCondition};
 use crate::error::EngineError;
-use crate::sql::{CompiledExpr, DataFusionEngine, Evaluation};
 use arrow::datatypes::{DataType as ArrowType, Field, Schema, SchemaRef};
 use runi_model::ir::{RowAction, RowsNode};
 use runi_model::sql::Bindings;
+use runi_sql::{CompiledExpr, DataFusionEngine, Evaluation};
 use std::sync::Arc;
 
 impl RowStep {
@@ -74,13 +74,13 @@ struct Compiler<'a> {
 
 impl Compiler<'_> {
     fn expr(&self, sql: &str, wanted: Option<&ArrowType>) -> Result<CompiledExpr, EngineError> {
-        DataFusionEngine::shared().compile_as(
+        Ok(DataFusionEngine::shared().compile_as(
             sql,
             &self.schema,
             self.bindings,
             &self.evaluation,
             wanted,
-        )
+        )?)
     }
 
     fn condition(&mut self, sql: &str) -> Result<CompiledExpr, EngineError> {

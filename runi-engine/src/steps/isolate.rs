@@ -1,11 +1,13 @@
 //! Evaluates expressions and isolates the rows that fail: a batch that fails is divided in half until single rows remain.
 
 use crate::error::EngineError;
-use crate::sql::{CompiledExpr, TooLarge, total_size};
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, UInt32Array, new_null_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{concat, filter_record_batch, take};
 use arrow::error::ArrowError;
+use runi_io::batches::total_size;
+use runi_sql::QueryError;
+use runi_sql::{CompiledExpr, TooLarge};
 
 /// The values of an expression for the chosen rows.
 #[derive(Debug)]
@@ -32,7 +34,7 @@ pub(super) fn evaluate(
                     failures: Vec::new(),
                 });
             }
-            Err(error @ EngineError::Plugin { .. }) => return Err(error),
+            Err(error @ QueryError::Plugin(_)) => return Err(error.into()),
             Err(_) => {}
         }
     }
@@ -93,10 +95,10 @@ impl Parts {
                 self.size = self.size.saturating_add(total_size(&values));
                 self.values.push(values);
             }
-            Err(error @ EngineError::Plugin { .. }) => return Err(error),
+            Err(error @ QueryError::Plugin(_)) => return Err(error.into()),
             Err(error) if rows == 1 => {
                 let message = match error {
-                    EngineError::Engine { message, .. } => message,
+                    QueryError::Engine { message, .. } => message,
                     other => other.to_string(),
                 };
                 self.failures.push((offset, message));

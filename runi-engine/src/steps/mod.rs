@@ -15,10 +15,10 @@ mod compile;
 mod isolate;
 
 use crate::quarantine::Reason;
-use crate::rows::Rows;
-use crate::sql::CompiledExpr;
 use arrow::datatypes::SchemaRef;
+use runi_io::rows::Rows;
 use runi_model::contract::OnFail;
+use runi_sql::CompiledExpr;
 
 /// A row-level step, compiled for one input schema.
 #[derive(Debug)]

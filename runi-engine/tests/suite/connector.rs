@@ -3,22 +3,28 @@
 use crate::run::support::Fixture;
 use arrow::array::{Int64Array, RecordBatch, StringViewArray};
 use arrow::datatypes::SchemaRef;
-use runi_engine::connector::{Blob, Connector, Connectors, DataFile, ReadAt, Sink};
-use runi_engine::error::EngineError;
-use runi_engine::rows::Rows;
+use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
-use runi_engine::sink::{Batch, Ending, FormatWriter, Published, SinkSpec, Staged, StagedOutput};
-use runi_engine::source::{
-    Decoded, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, contract_schema,
-    open_files,
+use runi_formats::{FormatWriter, open_files};
+use runi_io::StorageError;
+use runi_io::connector::{Connector, DeliveryGuarantee};
+use runi_io::rows::Rows;
+use runi_io::sink::{
+    Batch, Ending, Published, Sink, SinkSpec, Staged, StagedOutput, TransactionalSink,
+};
+use runi_io::source::{
+    Blob, DataFile, Decoded, InputFile, OpenSource, Piece, ReadAt, ReadOptions, Source,
+    SourceReader, SourceSpec, contract_schema,
 };
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::RunStatus;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 type Objects = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
@@ -58,12 +64,21 @@ impl Blob for Object {
     }
 }
 
-impl Connector for Memory {
+impl From<Memory> for Connector {
+    fn from(store: Memory) -> Self {
+        let store = Arc::new(store);
+        Self::new("memory", |location| location.scheme() == Some("memory"))
+            .with_source(store.clone())
+            .with_sink(store, DeliveryGuarantee::ExactlyOnce)
+    }
+}
+
+impl Source for Memory {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
+    ) -> Result<OpenSource, StorageError> {
         let objects = self.objects.lock().unwrap();
         let found = objects
             .iter()
@@ -79,13 +94,23 @@ impl Connector for Memory {
         });
         open_files(spec, files.collect(), options)
     }
+}
 
-    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
+#[derive(Serialize, Deserialize)]
+struct Rename {
+    staged: String,
+    address: String,
+}
+
+impl TransactionalSink for Memory {
+    type Prepared = Rename;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Rename>>, StorageError> {
         let address = &spec.location.path;
-        let file = tempfile::tempfile().map_err(EngineError::io("create", address))?;
+        let file = tempfile::tempfile().map_err(StorageError::io("create", address))?;
         let upload = file
             .try_clone()
-            .map_err(EngineError::io("create", address))?;
+            .map_err(StorageError::io("create", address))?;
         Ok(Box::new(OpenObject {
             store: self.clone(),
             writer: FormatWriter::new(spec, address, file)?,
@@ -93,25 +118,20 @@ impl Connector for Memory {
         }))
     }
 
-    /// Renames the staged objects.
-    fn publish(&self, plans: &[&Value]) -> Vec<Result<Ending, EngineError>> {
-        let publish = |plan: &&Value| {
-            let (staged, address) = (
-                plan["staged"].as_str().unwrap(),
-                plan["address"].as_str().unwrap(),
-            );
+    fn commit(&self, prepared: Vec<Rename>) -> Vec<Result<Ending, StorageError>> {
+        let commit = |Rename { staged, address }| {
             if self.is_broken {
-                return Err(EngineError::io("write", address)(
+                return Err(StorageError::io("write", address)(
                     io::ErrorKind::ConnectionReset.into(),
                 ));
             }
             let mut objects = self.objects.lock().unwrap();
-            if let Some(bytes) = objects.remove(staged) {
-                objects.insert(address.to_owned(), bytes);
+            if let Some(bytes) = objects.remove(&staged) {
+                objects.insert(address, bytes);
             }
             Ok(Ending::Published)
         };
-        plans.iter().map(publish).collect()
+        prepared.into_iter().map(commit).collect()
     }
 }
 
@@ -124,17 +144,17 @@ struct OpenObject {
     upload: File,
 }
 
-impl Sink for OpenObject {
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
+impl Sink<Rename> for OpenObject {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.writer.write(batch)
     }
 
     /// Stores the rows under a name that no reader looks for.
-    fn finish(mut self: Box<Self>) -> Result<Staged, EngineError> {
+    fn finish(mut self: Box<Self>) -> Result<Staged<Rename>, StorageError> {
         let published = self.writer.finish()?;
         let address = published.path.to_string_lossy().into_owned();
         if self.store.is_full {
-            return Err(EngineError::io("write", address)(
+            return Err(StorageError::io("write", address)(
                 io::ErrorKind::StorageFull.into(),
             ));
         }
@@ -142,7 +162,7 @@ impl Sink for OpenObject {
         self.upload
             .rewind()
             .and_then(|()| self.upload.read_to_end(&mut bytes))
-            .map_err(EngineError::io("read", &address))?;
+            .map_err(StorageError::io("read", &address))?;
         let staged = format!("staged {address}");
         self.store
             .objects
@@ -166,13 +186,16 @@ struct StagedObject {
     is_needed: bool,
 }
 
-impl StagedOutput for StagedObject {
+impl StagedOutput<Rename> for StagedObject {
     fn published(&self) -> Published {
         self.published.clone()
     }
 
-    fn prepare(&mut self, _: &Batch) -> Result<Value, EngineError> {
-        Ok(json!({ "staged": self.staged, "address": self.published.path }))
+    fn prepare(&mut self, _: &Batch) -> Result<Rename, StorageError> {
+        Ok(Rename {
+            staged: self.staged.clone(),
+            address: self.published.path.display().to_string(),
+        })
     }
 
     fn keep(&mut self, is_needed: bool) {
@@ -192,8 +215,8 @@ impl Drop for StagedObject {
 #[derive(Debug)]
 struct Table;
 
-impl Connector for Table {
-    fn read(&self, spec: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, EngineError> {
+impl Source for Table {
+    fn read(&self, spec: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, StorageError> {
         let Some(contract) = spec.contract else {
             return Err(spec.bad_input(&spec.location.path, "can only be read with a contract"));
         };
@@ -209,14 +232,6 @@ impl Connector for Table {
             reader: Box::new(reader),
         })
     }
-
-    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        Err(EngineError::sink(spec.name, "the table is read-only"))
-    }
-
-    fn publish(&self, _: &[&Value]) -> Vec<Result<Ending, EngineError>> {
-        Vec::new()
-    }
 }
 
 struct TableReader {
@@ -225,7 +240,7 @@ struct TableReader {
 }
 
 impl SourceReader for TableReader {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
+    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
         let seq = self.next.fetch_add(1, Relaxed);
         Ok(if seq < 3 {
             Some(Box::new(TableRow {
@@ -238,11 +253,11 @@ impl SourceReader for TableReader {
         })
     }
 
-    fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
+    fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
         Ok(Vec::new())
     }
 
-    fn check_unchanged(&self) -> Result<(), EngineError> {
+    fn check_unchanged(&self) -> Result<(), StorageError> {
         Ok(())
     }
 
@@ -262,7 +277,7 @@ impl Piece for TableRow {
         self.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, EngineError> {
+    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
         if std::mem::replace(&mut self.is_read, true) {
             return Ok(None);
         }
@@ -272,7 +287,7 @@ impl Piece for TableRow {
         );
         let batch =
             RecordBatch::try_new(Arc::clone(&self.schema), vec![Arc::new(id), Arc::new(name)])
-                .map_err(EngineError::engine("cannot read a row"))?;
+                .map_err(StorageError::engine("cannot read a row"))?;
         Ok(Some(Decoded {
             rows: Rows {
                 batch,
@@ -323,8 +338,8 @@ fn store() -> Memory {
 fn a_run_reads_and_writes_through_any_connector() {
     let (fixture, pipeline) = fixture();
     let store = store();
-    let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default().with("memory", Arc::new(store.clone()));
+    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    options.connectors = file_connectors().with(Connector::from(store.clone()));
     let outcome = run(&pipeline, &options);
     assert_eq!(
         (
@@ -357,10 +372,11 @@ fn a_connector_can_have_rows_instead_of_files() {
             source.location.path = "table://rows".to_owned();
         }
     }
-    let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default()
-        .with("memory", Arc::new(store()))
-        .with("table", Arc::new(Table));
+    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    options.connectors = file_connectors().with(Connector::from(store())).with(
+        Connector::new("table", |location| location.scheme() == Some("table"))
+            .with_source(Arc::new(Table)),
+    );
     let outcome = run(&pipeline, &options);
     assert_eq!(
         (
@@ -384,8 +400,8 @@ fn a_full_store_leaves_all_outputs() {
         is_full: true,
         ..store()
     };
-    let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default().with("memory", Arc::new(store.clone()));
+    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    options.connectors = file_connectors().with(Connector::from(store.clone()));
     let outcome = run(&pipeline, &options);
     assert_eq!(outcome.error.map(|error| error.code()), Some("E0801"));
     assert_eq!(fixture.lines("local.jsonl"), ["before"]);
@@ -396,14 +412,11 @@ fn a_full_store_leaves_all_outputs() {
 fn the_next_run_completes_the_publish_of_any_connector() {
     let (fixture, pipeline) = fixture();
     let store = store();
-    let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default().with(
-        "memory",
-        Arc::new(Memory {
-            is_broken: true,
-            ..store.clone()
-        }),
-    );
+    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    options.connectors = file_connectors().with(Connector::from(Memory {
+        is_broken: true,
+        ..store.clone()
+    }));
     let outcome = run(&pipeline, &options);
     let error = outcome.error.unwrap();
     assert_eq!(error.code(), "E0815");
@@ -418,9 +431,9 @@ fn the_next_run_completes_the_publish_of_any_connector() {
         2,
         "the other output is published"
     );
-    options.connectors = Connectors::default().with("memory", Arc::new(store.clone()));
+    options.connectors = file_connectors().with(Connector::from(store.clone()));
     assert_eq!(
-        runi_engine::sink::recover(fixture.root(), &options.connectors)
+        runi_io::commit::recover(fixture.root(), &options.connectors)
             .unwrap()
             .completed
             .len(),
@@ -430,7 +443,7 @@ fn the_next_run_completes_the_publish_of_any_connector() {
         std::str::from_utf8(&store.objects.lock().unwrap()["memory://out.csv"]).unwrap(),
         "1,a\n3,c\n"
     );
-    let records = runi_engine::record::RunLog::at(fixture.root())
+    let records = runi_io::run_log::RunLog::at(fixture.root())
         .records()
         .unwrap();
     assert_eq!(
@@ -445,8 +458,8 @@ fn the_next_run_completes_the_publish_of_any_connector() {
 #[test]
 fn a_source_without_files_is_reported() {
     let (fixture, pipeline) = fixture();
-    let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default().with("memory", Arc::new(Memory::default()));
+    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    options.connectors = file_connectors().with(Connector::from(Memory::default()));
     let error = run(&pipeline, &options).error.unwrap();
     assert_eq!(error.code(), "E0802");
     assert!(error.to_string().contains("memory://in"), "{error}");
@@ -455,9 +468,12 @@ fn a_source_without_files_is_reported() {
 #[test]
 fn an_address_without_a_connector_is_rejected() {
     let (fixture, pipeline) = fixture();
-    let error = run(&pipeline, &RunOptions::new(fixture.root()))
-        .error
-        .unwrap();
+    let error = run(
+        &pipeline,
+        &RunOptions::new(fixture.root(), file_connectors()),
+    )
+    .error
+    .unwrap();
     assert_eq!(error.code(), "E0111");
     assert!(error.to_string().contains("memory://"), "{error}");
 }

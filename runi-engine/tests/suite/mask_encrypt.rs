@@ -3,7 +3,7 @@
 use crate::mask_known::column;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringViewArray};
 use proptest::prelude::*;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_engine::mask::{EncryptionKey, MaskKeys, MaskPlan, Unreadable, decrypt};
 use runi_model::contract::Mask;
 use runi_model::types::DataType;
@@ -128,7 +128,7 @@ fn encryption_needs_a_key_of_its_own() {
     .err()
     .unwrap();
     assert!(
-        matches!(&error, EngineError::Secret { reference, .. } if reference == "encryption_key"),
+        matches!(&error, EngineError::Storage(StorageError::Secret { reference, .. }) if reference == "encryption_key"),
         "{error}"
     );
 }

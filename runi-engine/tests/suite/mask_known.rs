@@ -16,7 +16,7 @@ use arrow::datatypes::{Int8Type, Int32Type};
 use arrow::util::display::array_value_to_string;
 use hmac::{Hmac, KeyInit, Mac};
 use proptest::prelude::*;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_engine::mask::{MaskKey, MaskKeys, MaskPlan};
 use runi_model::contract::Mask;
 use runi_model::ir::SinkColumn;
@@ -259,7 +259,10 @@ fn keyed_masks_need_a_key_of_at_least_16_bytes() {
             let error = MaskPlan::compile("C", &columns, &batch.schema(), &keys)
                 .err()
                 .unwrap();
-            assert!(matches!(error, EngineError::Secret { .. }), "{error}");
+            assert!(
+                matches!(error, EngineError::Storage(StorageError::Secret { .. })),
+                "{error}"
+            );
         }
     }
     for mask in [Mask::Null, Mask::Redact, Mask::Partial { keep: 1 }] {

@@ -12,12 +12,13 @@ use crate::run::support::Fixture;
 use generator::{Generator, scenario};
 use holes::{HOLES, Holey};
 use proptest::prelude::*;
+use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunRecord, RunStatus};
 use runi_model::sql::SqlEngine;
+use runi_sql::DataFusionEngine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ fn left(pipeline: &Pipeline, people: &str) -> Option<BTreeMap<String, String>> {
         pipeline,
         &RunOptions {
             workers: Some(1),
-            ..RunOptions::new(fixture.root())
+            ..RunOptions::new(fixture.root(), file_connectors())
         },
     );
     if outcome.record.status != RunStatus::Succeeded {

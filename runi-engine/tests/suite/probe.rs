@@ -4,7 +4,8 @@ use arrow::array::{Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Schema};
 use parquet::arrow::ArrowWriter;
 use parquet::file::properties::WriterProperties;
-use runi_engine::connector::Connectors;
+use runi_connectors::file_connectors;
+use runi_engine::SourceProbe;
 use runi_lang::lower::{Items, read_model};
 use runi_lang::syntax::FileKind;
 use runi_model::contract::Contract;
@@ -83,7 +84,7 @@ fn one(dir: &Path, location: &Location, contract: &Contract, question: Question)
         sensitive: &sensitive,
         root: dir,
     };
-    Connectors::default()
+    SourceProbe(file_connectors())
         .ask(&probe, &[question])
         .unwrap()
         .pop()
@@ -255,7 +256,9 @@ fn a_missing_rule_has_no_answer() {
         root: dir.path(),
     };
     assert_eq!(
-        Connectors::default().ask(&probe, &[range("id")]).unwrap(),
+        SourceProbe(file_connectors())
+            .ask(&probe, &[range("id")])
+            .unwrap(),
         [None]
     );
 }
@@ -273,7 +276,7 @@ fn the_live_schema_is_compared_without_failing() {
         sensitive: &[],
         root: dir.path(),
     };
-    let found = Connectors::default()
+    let found = SourceProbe(file_connectors())
         .differences(&probe(&location))
         .unwrap();
     let said: Vec<(String, bool)> = found
@@ -294,7 +297,11 @@ fn the_live_schema_is_compared_without_failing() {
         "{said:?}"
     );
     let missing = Location::new("none.parquet", Format::parquet());
-    assert!(Connectors::default().differences(&probe(&missing)).is_err());
+    assert!(
+        SourceProbe(file_connectors())
+            .differences(&probe(&missing))
+            .is_err()
+    );
 }
 
 #[test]
@@ -337,7 +344,7 @@ fn a_key_counts_rows_with_nulls() {
         sensitive: &[],
         root: dir.path(),
     };
-    let answer = Connectors::default()
+    let answer = SourceProbe(file_connectors())
         .ask(&probe, &[range("id")])
         .unwrap()
         .pop()
@@ -381,7 +388,7 @@ fn news(
         sensitive: &[],
         root: dir,
     };
-    let answer = Connectors::default()
+    let answer = SourceProbe(file_connectors())
         .ask(&probe, &[question])
         .unwrap()
         .pop()

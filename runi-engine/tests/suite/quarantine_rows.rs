@@ -1,6 +1,11 @@
 //! Tests the content of the quarantine, and that it does not contain sensitive values.
 
 use crate::rules_support;
+use runi_engine::quarantine::{QuarantineBuilder, Reason, schema};
+use runi_engine::rules::ContractRules;
+use runi_io::canonical::flatten;
+use runi_io::redaction::SourcePrivacy;
+use runi_io::rows::{Chunk, Malformed, Origins, RawCell, RawRecords, Rows};
 
 use arrow::array::{
     Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringViewArray, UInt32Array,
@@ -9,9 +14,6 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::Int64Type;
 use proptest::prelude::*;
 use rules_support::{contract, field, no_predicates};
-use runi_engine::quarantine::{QuarantineBuilder, Reason, SourcePrivacy, flatten, schema};
-use runi_engine::rows::{Chunk, Malformed, Origins, RawCell, RawRecords, Rows};
-use runi_engine::rules::ContractRules;
 use runi_model::contract::{Renamed, ValueRange};
 use runi_model::ir::ContractBinding;
 use runi_model::types::DataType;

@@ -1,10 +1,10 @@
 //! Formats with valid and invalid values: published examples, and the same examples with small mistakes.
 
 use crate::rules_support;
+use runi_engine::rules::{ContractRules, FORMATS};
 
 use arrow::array::{RecordBatch, StringViewArray};
 use rules_support::{contract, field, no_predicates};
-use runi_engine::rules::{ContractRules, FORMATS};
 use runi_model::types::DataType;
 use std::sync::Arc;
 

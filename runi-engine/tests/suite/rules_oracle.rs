@@ -1,6 +1,9 @@
 //! Compares every rule with a simple implementation that checks row by row and shares no code with it.
 
 use crate::rules_support;
+use runi_engine::rules::{ContractRules, Verdicts};
+use runi_io::rows::CellFailures;
+use runi_sql::{DataFusionEngine, RunClock};
 
 use arrow::array::{
     ArrayRef, Date32Array, Decimal128Array, DictionaryArray, Float64Array, Int64Array,
@@ -11,9 +14,6 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{Int32Type, Schema};
 use proptest::prelude::*;
 use rules_support::{contract, field, no_predicates};
-use runi_engine::rows::CellFailures;
-use runi_engine::rules::{ContractRules, Verdicts};
-use runi_engine::sql::{DataFusionEngine, RunClock};
 use runi_model::contract::{Contract, Field, OnFail, Rule, ValueRange};
 use runi_model::sql::Bindings;
 use runi_model::types::{DataType, TimeUnit};

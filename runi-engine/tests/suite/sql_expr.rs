@@ -1,9 +1,9 @@
 //! Type checks of row expressions: types, nulls, properties, and errors at their exact place.
 
-use runi_engine::sql::{DataFusionEngine, eval_assertion};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Binding, Bindings, Influence, SqlEngine, SqlError, SqlErrorKind, TypedExpr};
 use runi_model::types::{DataType, TimeUnit};
+use runi_sql::{DataFusionEngine, eval_assertion};
 
 fn schema() -> Schema {
     let column = |name: &str, ty, nullable| Column {

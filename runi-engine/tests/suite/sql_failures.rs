@@ -5,10 +5,10 @@ use arrow::array::{
     ArrayRef, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, StringArray,
     TimestampMicrosecondArray,
 };
-use runi_engine::sql::{DataFusionEngine, RunClock};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{Bindings, SqlEngine};
 use runi_model::types::{DataType, TimeUnit};
+use runi_sql::{DataFusionEngine, RunClock};
 use std::sync::Arc;
 
 /// The columns are numbers `a` and `b`, floats `f` and `g`, texts `s` and `t`, a date `d`, a time `ts` and a decimal `m`.

@@ -1,11 +1,11 @@
 //! Type checks of `select`s: columns, lineage, row influences, and errors.
 
-use runi_engine::sql::DataFusionEngine;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{
     Binding, Bindings, Certainty, Influence, SqlEngine, SqlError, SqlErrorKind, TypedQuery,
 };
 use runi_model::types::DataType;
+use runi_sql::DataFusionEngine;
 
 fn views() -> Vec<(String, Schema)> {
     let column = |name: &str, ty, nullable| Column {

@@ -8,9 +8,9 @@ use arrow::datatypes::Schema;
 use arrow::util::display::array_value_to_string;
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
-use runi_engine::error::EngineError;
-use runi_engine::sql::{DataFusionEngine, QuerySession, RunClock, SessionOptions};
+use runi_engine::EngineError;
 use runi_model::sql::Bindings;
+use runi_sql::{DataFusionEngine, QuerySession, RunClock, SessionOptions};
 use std::sync::Arc;
 
 fn numbers(values: &[Option<i64>]) -> ArrayRef {

@@ -5,9 +5,9 @@ use arrow::datatypes::{DataType, Field, Int64Type, Schema, TimestampMicrosecondT
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use futures::StreamExt;
-use runi_engine::error::EngineError;
-use runi_engine::sql::{DataFusionEngine, QuerySession, RunClock, SessionOptions};
+use runi_engine::EngineError;
 use runi_model::sql::{Binding, Bindings};
+use runi_sql::{DataFusionEngine, QuerySession, RunClock, SessionOptions};
 use std::sync::Arc;
 
 fn batch() -> RecordBatch {

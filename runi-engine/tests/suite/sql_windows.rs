@@ -4,8 +4,8 @@ use arrow::array::{Array, AsArray, Float64Array, Int64Array, RecordBatch, String
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
-use runi_engine::sql::{QuerySession, RunClock, SessionOptions};
 use runi_model::sql::Bindings;
+use runi_sql::{QuerySession, RunClock, SessionOptions};
 use std::sync::Arc;
 
 /// A `select` with integer columns, and the rows that DuckDB 1 returns.

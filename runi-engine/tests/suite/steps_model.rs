@@ -3,11 +3,11 @@
 use arrow::array::{Array, AsArray, Int64Array, RecordBatch, StringViewArray};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use proptest::prelude::*;
-use runi_engine::rows::Rows;
-use runi_engine::sql::RunClock;
 use runi_engine::steps::RowStep;
+use runi_io::rows::Rows;
 use runi_model::contract::OnFail;
 use runi_model::ir::{Condition, NodeId, RowAction, RowsNode};
+use runi_sql::RunClock;
 use std::sync::Arc;
 
 /// `c` only exists after it was assigned.

@@ -7,12 +7,12 @@ use super::tables::CONNECTION;
 use super::{Dialect, FORMAT};
 use crate::ImportError;
 use crate::text::one_line;
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::syntax::{FileKind, fmt, write};
 use runi_lang::workspace::{MemoryTree, Workspace};
 use runi_model::diagnostics::workspace::MISSING_PATH;
 use runi_model::name::{MANIFEST, slug};
 use runi_model::sql::readable_name;
+use runi_sql::DataFusionEngine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

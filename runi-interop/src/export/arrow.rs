@@ -11,7 +11,7 @@ use crate::parts::{self, ContractParts};
 use arrow::datatypes::{
     DataType as ArrowType, Field as ArrowField, IntervalUnit, Schema, TimeUnit,
 };
-use runi_engine::sql::types::to_arrow;
+use runi_io::types::to_arrow;
 use runi_model::contract::Contract;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
@@ -45,13 +45,13 @@ pub fn schema(contract: &Contract) -> Schema {
         .fields
         .iter()
         .map(|field| {
-            let bare = runi_engine::json::stored(&ArrowField::new(
+            let bare = runi_io::json::stored(&ArrowField::new(
                 &field.name,
                 without_views(to_arrow(&field.ty)),
                 !field.is_required(),
             ));
             let reimported =
-                field_without_metadata(&runi_engine::json::restored(&bare), &mut Vec::new());
+                field_without_metadata(&runi_io::json::restored(&bare), &mut Vec::new());
             let mut all = metadata(parts::missing_field_parts(Some(&reimported), field));
             all.extend(bare.metadata().clone());
             bare.with_metadata(all)

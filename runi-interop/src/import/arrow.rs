@@ -12,9 +12,10 @@ use arrow::ipc::reader::{FileReader, StreamReader};
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::ConvertedType;
 use parquet::schema::types::SchemaDescriptor;
-use runi_engine::error::EngineError;
-use runi_engine::sql::types::{from_arrow, to_arrow};
-use runi_engine::{int96, json};
+use runi_formats::parquet::int96;
+use runi_io::StorageError;
+use runi_io::json;
+use runi_io::types::{from_arrow, to_arrow};
 use runi_model::contract::{Contract, Field};
 use runi_model::types::DataType;
 use serde_json::Value;
@@ -42,7 +43,7 @@ pub(super) fn read_schema(
     format: Format,
     path: &Path,
 ) -> Result<(Contract, Vec<Loss>), ImportError> {
-    let mut file = File::open(path).map_err(EngineError::io("read", path))?;
+    let mut file = File::open(path).map_err(StorageError::io("read", path))?;
     let schema = if format == Format::Parquet {
         ArrowReaderMetadata::load(&file, ArrowReaderOptions::new())
             .and_then(int96::in_microseconds)
@@ -57,7 +58,7 @@ pub(super) fn read_schema(
                 "Feather version 1 is not supported; save the file as version 2 (Arrow IPC)";
             return Err(ImportError::unreadable("arrow", message, None));
         }
-        file.rewind().map_err(EngineError::io("read", path))?;
+        file.rewind().map_err(StorageError::io("read", path))?;
         let invalid = |error: arrow::error::ArrowError| {
             ImportError::unreadable("arrow", error.to_string(), None)
         };

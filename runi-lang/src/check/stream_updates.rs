@@ -41,7 +41,7 @@ pub(super) fn check(
                 Err(Unbounded { why, help }) => {
                     checker
                         .ctx
-                        .emit(sink_of_stream(checker.ctx.target(sink.range), why, help))
+                        .emit(sink_of_stream(checker.ctx.place(sink.range), why, help))
                 }
             }
         }

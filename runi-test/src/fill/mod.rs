@@ -11,12 +11,12 @@ use crate::rules::compile_rules;
 use crate::table::TestTable;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::datatypes::SchemaRef;
-use runi_engine::rows::CellFailures;
 use runi_engine::rules::ContractRules;
-use runi_engine::source::plain;
-use runi_engine::sql::RunClock;
+use runi_formats::plain;
+use runi_io::rows::CellFailures;
 use runi_model::contract::{Contract, Field};
 use runi_model::types::DataType;
+use runi_sql::RunClock;
 use std::collections::HashSet;
 
 /// How many candidates are validated at a time.

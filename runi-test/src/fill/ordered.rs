@@ -6,7 +6,7 @@ use crate::synth::scale::{IntegerScale, from_integers, scale};
 use arrow::array::{ArrayRef, Float64Array};
 use arrow::compute::cast;
 use runi_engine::rules::Bounds;
-use runi_engine::sql::types::to_arrow;
+use runi_io::types::to_arrow;
 use runi_model::contract::Field;
 use std::sync::Arc;
 

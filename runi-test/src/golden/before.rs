@@ -11,9 +11,10 @@ use crate::pipelines::{self, location};
 use crate::table::{TableError, TestTable};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use runi_engine::error::EngineError;
+use runi_connectors::file_connectors;
+use runi_engine::EngineError;
 use runi_engine::run::RunOptions;
-use runi_engine::sql::types::to_arrow_schema;
+use runi_io::types::to_arrow_schema;
 use runi_model::contract::{Contract, Field, OnFail};
 use runi_model::diagnostics::goldens::BAD_BEFORE;
 use runi_model::ir::{Format, Location, NodeId, NodeKind, Pipeline, SinkNode};
@@ -189,7 +190,7 @@ impl InitialRows {
         let options = RunOptions {
             workers: Some(1),
             recorded: false,
-            ..RunOptions::new(directory)
+            ..RunOptions::new(directory, file_connectors())
         };
         run_limited(&pipeline, &options, directory).map(|_| ())
     }

@@ -13,8 +13,8 @@ use crate::pipelines::readers;
 use crate::synth::random::{index, of_text};
 use crate::table::TestTable;
 use chrono::{DateTime, NaiveTime, TimeDelta, Utc};
-use runi_engine::error::{Blame, EngineError};
-use runi_engine::sql::eval_assertion;
+use runi_engine::EngineError;
+use runi_io::Blame;
 use runi_model::contract::OnFail;
 use runi_model::diagnostic::Code;
 use runi_model::diagnostics::properties as codes;
@@ -22,6 +22,7 @@ use runi_model::ir::{Node, NodeId, NodeKind, Origin, Pipeline, Route, SinkNode, 
 use runi_model::record::{RuleCount, RunRecord, StageKind, StageRecord};
 use runi_model::sql::{ColumnRef, Influence};
 use runi_model::text::plural;
+use runi_sql::{QueryError, eval_assertion};
 
 /// The rows in a batch when the batch size is varied.
 const SMALL_BATCH: usize = 7;
@@ -195,9 +196,8 @@ impl<'a> PropertyChecker<'a> {
 
         let (code, stage) = match source {
             _ if source.blame() != Blame::Data => return Err(error),
-            EngineError::Query { stage, .. } | EngineError::RuleFailed { stage, .. } => {
-                (&codes::FAILS, stage.as_str())
-            }
+            EngineError::Sql(QueryError::Query { stage, .. })
+            | EngineError::RuleFailed { stage, .. } => (&codes::FAILS, stage.as_str()),
             EngineError::RowsLost { stage, .. } => (&codes::UNACCOUNTED, stage.as_str()),
             _ => (&codes::FAILS, ""),
         };

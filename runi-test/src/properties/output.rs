@@ -3,7 +3,7 @@
 use super::source::{SyntheticSource, is_printable};
 use crate::capture::{CaptureError, CapturedRun, TestInputs};
 use crate::table::{TestRow, TestTable};
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_model::contract::Mask;
 use runi_model::ir::{Location, SinkNode};
 use std::cmp::Ordering;

@@ -6,12 +6,12 @@ use crate::table::{TestRow, TestTable};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use runi_engine::rules::ContractRules;
-use runi_engine::source::plain;
-use runi_engine::sql::RunClock;
-use runi_engine::sql::types::to_arrow;
+use runi_formats::plain;
+use runi_io::types::to_arrow;
 use runi_model::contract::{Contract, Field, Reference};
 use runi_model::ir::Pipeline;
 use runi_model::types::DataType;
+use runi_sql::RunClock;
 use std::collections::HashSet;
 
 pub(super) type SampleCell = Option<String>;

@@ -10,7 +10,7 @@ use super::{GenerationFailure, Result};
 use arrow::array::{Array, ArrayRef, UInt64Array};
 use arrow::compute::{cast, take};
 use arrow::datatypes::DataType;
-use runi_engine::sql::CompiledExpr;
+use runi_sql::CompiledExpr;
 use std::sync::{Arc, OnceLock};
 
 /// One value in this many is null, if the field allows it.

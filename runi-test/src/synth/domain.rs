@@ -13,8 +13,8 @@ use arrow::array::{
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::take;
 use arrow::datatypes::DataType as ArrowType;
-use runi_engine::source::plain;
-use runi_engine::sql::types::to_arrow;
+use runi_formats::plain;
+use runi_io::types::to_arrow;
 use runi_model::contract::Field;
 use runi_model::types::DataType;
 use std::sync::Arc;

@@ -9,8 +9,8 @@ use super::scale::{from_integers, to_integers};
 use super::{GenerationFailure, Result};
 use arrow::array::{Array, ArrayRef};
 use arrow::datatypes::DataType;
-use runi_engine::sql::{CompiledExpr, RunClock};
 use runi_model::contract::Contract;
+use runi_sql::{CompiledExpr, RunClock};
 use std::sync::{Arc, OnceLock};
 
 /// For this many draws, a field keeps its boundary value while the others look for values that go with it.

@@ -6,9 +6,9 @@ use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat, interleave};
 use arrow::datatypes::{DataType, SchemaRef};
 use runi_engine::rules::{ContractRules, Verdicts};
-use runi_engine::sql::{CompiledExpr, DataFusionEngine, RunClock};
 use runi_model::contract::{Contract, Field, Rule};
 use runi_model::sql::Bindings;
+use runi_sql::{CompiledExpr, DataFusionEngine, RunClock};
 
 /// How often a row is drawn. If one draw in a hundred is valid, none of a billion rows needs this many.
 const MAX_ATTEMPTS: u64 = 4096;

@@ -10,9 +10,11 @@ use super::scale::{float, position, scale, to_integers};
 use super::{Result, SynthError};
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
-use runi_engine::connector::Connectors;
-use runi_engine::error::EngineError;
-use runi_engine::source::{ReadOptions, SourceSpec, contract_schema, plain};
+use runi_engine::EngineError;
+use runi_formats::plain;
+use runi_io::StorageError;
+use runi_io::connector::Connectors;
+use runi_io::source::{ReadOptions, SourceSpec, contract_schema};
 use runi_lang::check::ContractEntry;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::types::DataType;
@@ -138,11 +140,11 @@ impl Profile {
             } else {
                 String::new()
             };
-            return Err(EngineError::BadInput {
+            return Err(EngineError::Storage(StorageError::BadInput {
                 source_name,
                 file,
                 message: format!("has no rows to learn from{reason}"),
-            }
+            })
             .into());
         }
 

@@ -46,8 +46,9 @@ use group::FieldGroup;
 use plan::SynthPlanner;
 use problems::RuleRef;
 use rayon::prelude::*;
-use runi_engine::error::EngineError;
-use runi_engine::source::contract_schema;
+use runi_engine::EngineError;
+use runi_io::StorageError;
+use runi_io::source::contract_schema;
 use runi_lang::check::ContractEntry;
 use runi_model::contract::Contract;
 use runi_model::diagnostic::Diagnostic;
@@ -139,6 +140,18 @@ impl GenerationFailure {
             Self::Problem(diagnostic) => SynthError::Contract(diagnostic),
             Self::Engine(error) => SynthError::Engine(*error),
         }
+    }
+}
+
+impl From<StorageError> for GenerationFailure {
+    fn from(error: StorageError) -> Self {
+        EngineError::from(error).into()
+    }
+}
+
+impl From<StorageError> for SynthError {
+    fn from(error: StorageError) -> Self {
+        EngineError::from(error).into()
     }
 }
 

@@ -4,9 +4,9 @@ use super::meaning::{self, SemanticType};
 use super::random::{below, derive, fraction, shuffle, starting_with};
 use super::scale::{float, position, scale};
 use arrow::datatypes::DataType as ArrowType;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_engine::rules::Bounds;
-use runi_engine::sql::types::to_arrow;
+use runi_io::types::to_arrow;
 use runi_model::contract::Field;
 use runi_model::types::DataType;
 

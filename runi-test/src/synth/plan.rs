@@ -16,12 +16,12 @@ use arrow::array::{
     Array, ArrayRef, BooleanArray, StringViewArray, new_empty_array, new_null_array,
 };
 use arrow::compute::{concat, filter};
-use runi_engine::source::plain;
-use runi_engine::sql::RunClock;
-use runi_engine::sql::types::to_arrow;
+use runi_formats::plain;
+use runi_io::types::to_arrow;
 use runi_lang::check::ContractEntry;
 use runi_model::contract::{Contract, Field, Reference};
 use runi_model::types::DataType;
+use runi_sql::RunClock;
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 

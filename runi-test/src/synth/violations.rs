@@ -18,7 +18,7 @@ use arrow::array::{
     Array, ArrayRef, AsArray, RecordBatch, StringViewArray, new_empty_array, new_null_array,
 };
 use arrow::compute::{cast, concat_batches};
-use runi_engine::sql::types::to_arrow;
+use runi_io::types::to_arrow;
 use runi_model::contract::{Contract, Duplicates, Field, Key, Rule, ValueRange};
 use runi_model::types::DataType;
 use serde::Serialize;

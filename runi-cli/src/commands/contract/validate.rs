@@ -2,15 +2,14 @@
 
 use super::select;
 use crate::cli::{DiagnosticFormat, Global};
-use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::render::run;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use crate::topics;
-use crate::workspace;
+use crate::{comparison, topics, workspace};
 use clap::Args;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
+use runi_io::StorageError;
 use runi_lang::check::validation;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{Format, Location, NodeKind};
@@ -178,8 +177,10 @@ fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<Lo
 }
 
 fn table(workspace: &Workspace, connection: &str, name: &str) -> Result<Location, CommandError> {
-    let missing = || EngineError::NoConnection {
-        connection: connection.to_owned(),
+    let missing = || {
+        EngineError::Storage(StorageError::NoConnection {
+            connection: connection.to_owned(),
+        })
     };
     let found = workspace
         .environment()

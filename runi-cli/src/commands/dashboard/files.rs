@@ -7,7 +7,7 @@ use crate::shell::{Shell, Tone};
 use crate::workspace;
 use runi_catalog::Catalog;
 use runi_catalog::pages::{self, ASSETS, PageName};
-use runi_engine::record::RunLog;
+use runi_io::run_log::RunLog;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;

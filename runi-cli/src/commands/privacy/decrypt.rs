@@ -6,11 +6,10 @@ use crate::error::{CommandError, Exit};
 use crate::shell::Shell;
 use crate::workspace;
 use clap::Args;
+use runi_engine::EngineError;
 use runi_engine::decrypt::Decryption;
-use runi_engine::error::EngineError;
-use runi_engine::mask::{EncryptionKey, Unreadable};
-use runi_engine::run::encryption_key;
-use runi_engine::source::SourceSpec;
+use runi_engine::mask::{EncryptionKey, Unreadable, encryption_key};
+use runi_io::source::SourceSpec;
 use runi_lang::workspace::Workspace;
 use runi_model::contract::Mask;
 use std::io::Write;
@@ -68,15 +67,7 @@ pub(crate) fn exec(
         .transpose()?;
     let location = workspace::data_location(global, &args.data, args.file_key.as_ref())?;
     let (keys, missing) = keys(&workspace, &args.key, &root)?;
-    let spec = SourceSpec {
-        name: &args.data,
-        location: &location,
-        contract: None,
-        root: &root,
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
+    let spec = SourceSpec::of(&args.data, &location, None, &root);
     let explain = |error: EngineError| {
         let needs_key = matches!(
             &error,

@@ -10,9 +10,11 @@ use crate::workspace;
 use clap::Args;
 use runi_agent::JobReport;
 use runi_api::v1::{Erasure, StartJobRequest};
-use runi_engine::erase::{EraseError, Found, PlaceKind, PlaceReport, Report, Request, erase};
+use runi_engine::erase::{EraseError, PlaceKind, PlaceReport, Report, Request, erase};
 use runi_engine::run::RunOptions;
-use runi_engine::sink::sweep;
+use runi_io::StorageError;
+use runi_io::commit::sweep;
+use runi_io::connector::Found;
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::{nearest, quoted_list};
 use runi_model::ir::Pipeline;
@@ -204,7 +206,9 @@ pub(crate) fn options(
         let mut swept = sweep(&options.root, &options.connectors)?;
         // Its rows would appear later.
         if let Some(unfinished) = swept.publishes.unfinished.pop() {
-            return Err(runi_engine::error::EngineError::Unfinished(unfinished).into());
+            return Err(
+                runi_engine::EngineError::Storage(StorageError::Unfinished(unfinished)).into(),
+            );
         }
         print_swept(&swept, site.shell);
     }

@@ -10,7 +10,7 @@ use crate::render::text::plural;
 use crate::shell::Shell;
 use clap::Args;
 use origin::Origin;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_model::interval::Interval;
 use runi_repl::{Note, Output, Session, is_complete, render};
 use signal_hook::consts::SIGINT;

@@ -3,26 +3,24 @@
 mod follow;
 mod service;
 
-use crate::artifact;
 use crate::cli::{DataFormat, Global};
-use crate::comparison;
 use crate::error::{CommandError, Exit};
 use crate::intervals::{IntervalArgs, Schedule, offer_readers};
-use crate::keys;
 use crate::machine::check_threads;
 use crate::progress::ProgressThread;
 use crate::render::run::to_text;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone, write_stderr};
 use crate::telemetry::Exports;
-use crate::workspace;
+use crate::{artifact, comparison, keys, workspace};
 use clap::Args;
+use runi_connectors::file_connectors;
 use runi_diff::Request;
-use runi_engine::alerts::send_not_started;
-use runi_engine::record::LastOutputs;
 use runi_engine::run::{Rerun, RunOptions, RunOutcome};
 use runi_engine::runner::{Event, run_all};
-use runi_engine::sink::{SweepReport, sweep};
+use runi_io::alerts::send_not_started;
+use runi_io::commit::{SweepReport, sweep};
+use runi_io::run_log::LastOutputs;
 use runi_lang::workspace::manifest::Purpose;
 use runi_lang::workspace::{FileTree, Runnable};
 use runi_model::diagnostics::run::OUTPUT_REFUSED;
@@ -33,7 +31,8 @@ use serde_json::json;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -174,7 +173,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     if let Some(artifact) = artifact.as_ref().filter(|_| global.variables.is_empty()) {
         artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
     }
-    let mut options = RunOptions::new(root);
+    let mut options = RunOptions::new(root, file_connectors());
     options.artifact = artifact.map(|artifact| artifact.digest().to_string());
     options.project.clone_from(&workspace.manifest().name);
     if let Some(sink) = &args.rerun {

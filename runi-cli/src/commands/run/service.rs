@@ -4,8 +4,9 @@ use crate::error::Exit;
 use crate::render::run::batch_line;
 use crate::shell::{Shell, Tone};
 use runi_agent::StreamReport;
-use runi_engine::error::EngineError;
+use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, RunOutcome, follow_watched};
+use runi_io::StorageError;
 use runi_model::ir::Pipeline;
 use runi_model::record::{FileRecord, RunRecord, RunStatus, StageRecord, StreamRecord};
 use std::cell::RefCell;
@@ -31,7 +32,10 @@ pub(super) fn exec(pipeline: &Pipeline, options: &RunOptions, shell: &Shell) -> 
     let progress = RefCell::new(Progress::default());
     let mut on_batch = |outcome: RunOutcome, _: Option<Duration>| {
         // Another run writes to the same table at this moment.
-        if matches!(outcome.error, Some(EngineError::Busy { .. })) {
+        if matches!(
+            outcome.error,
+            Some(EngineError::Storage(StorageError::Busy { .. }))
+        ) {
             return;
         }
         let mut progress = progress.borrow_mut();

@@ -18,7 +18,7 @@ use crate::workspace;
 use clap::{Args, Subcommand};
 use runi_api::json;
 use runi_api::v1::ListRunsRequest;
-use runi_engine::record::{LogContents, RunLog};
+use runi_io::run_log::{LogContents, RunLog};
 use runi_lang::workspace::DEFAULT_ENVIRONMENT;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::{Interval, IntervalUnit, gaps};

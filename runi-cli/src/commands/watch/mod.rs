@@ -14,6 +14,7 @@ use crate::workspace;
 use clap::Args;
 use edits::Edits;
 use events::Events;
+use runi_connectors::file_connectors;
 use runi_engine::run::RunOptions;
 use runi_lang::workspace::{Report, Workspace};
 use runi_test::runs::Repeat;
@@ -22,7 +23,8 @@ use runi_test::watch::{Inputs, Reruns, Retests};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 #[derive(Debug, Args)]
@@ -172,7 +174,7 @@ impl Watch<'_> {
             .for_each(|alert| self.inputs.add_output(&self.workspace, &alert.target));
         let options = RunOptions {
             interrupt: Arc::clone(&self.interrupt),
-            ..RunOptions::new(&self.root)
+            ..RunOptions::new(&self.root, file_connectors())
         };
         let failed = runs::run(&pipelines, &self.workspace, options, &self.events)?;
         pipelines

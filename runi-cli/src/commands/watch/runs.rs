@@ -9,7 +9,7 @@ use crate::shell::Tone;
 use crate::workspace;
 use runi_engine::run::{Rerun, RunOptions};
 use runi_engine::runner::{Event, run_all};
-use runi_engine::sink::sweep;
+use runi_io::commit::sweep;
 use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
 use runi_model::ir::{NodeKind, Pipeline, scheme};
 use runi_model::record::{NotWritten, RunStatus};

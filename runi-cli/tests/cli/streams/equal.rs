@@ -1,6 +1,6 @@
 //! Random streams that are cut, shuffled and killed at random give the rows of one batch over all records that were not late.
 
-use super::log::{Disk, Topic};
+use super::log::{Disk, DiskSink, Topic};
 use super::{INVALID, OTHERS, SINKS, event, lines, options, quarantined, space, with_logs};
 use crate::support::{Row, Space, number};
 use proptest::prelude::*;
@@ -106,7 +106,9 @@ fn run_as_stream(space: &Space, pipeline: &Pipeline, case: &Case) -> Option<(i64
     let (events, others, add) = topics(pipeline);
     let disk = Arc::new(Disk(usize::MAX.into()));
     let mut options = options(space, &events, &others);
-    options.connectors = options.connectors.with("", disk.clone());
+    options.connectors = options
+        .connectors
+        .map_sinks(|sink| Arc::new(DiskSink(Arc::clone(&disk), sink)));
     options.stream = StreamOptions {
         batch_records: case.batch_records,
         cache_bytes: if case.has_cache { 1 << 20 } else { 0 },

@@ -1,18 +1,19 @@
 //! A log in memory, and a local disk that fails on demand.
 
-use runi_engine::connector::{
-    Blob, Connector, DataFile, Local, Log, Offsets, ReadAt, Sink, Target,
+use runi_formats::open_files;
+use runi_io::StorageError;
+use runi_io::connector::Connector;
+use runi_io::rows::{Chunk, RawCell, RawRecords};
+use runi_io::sink::{DynSink, Ending, PreparedCommit, Sink, SinkSpec, TransactionalSink};
+use runi_io::source::{
+    Blob, DataFile, Decoded, InputFile, Log, LogSource, Offsets, OpenSource, Piece, ReadAt,
+    ReadOptions, Source, SourceReader, SourceSpec,
 };
-use runi_engine::error::EngineError;
-use runi_engine::rows::{Chunk, RawCell, RawRecords};
-use runi_engine::sink::{Ending, SinkSpec};
-use runi_engine::source::{
-    Decoded, InputFile, OpenSource, Piece, ReadOptions, SourceReader, SourceSpec, open_files,
-};
-use runi_model::ir::Compression;
+use runi_model::ir::{Compression, Location};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,12 +38,12 @@ impl Topic {
     }
 }
 
-fn failure() -> EngineError {
-    EngineError::io("reach", "the server")(io::ErrorKind::ConnectionRefused.into())
+fn failure() -> StorageError {
+    StorageError::io("reach", "the server")(io::ErrorKind::ConnectionRefused.into())
 }
 
 impl Log for Topic {
-    fn offsets(&self, _: &Offsets, _: Duration) -> Result<Offsets, EngineError> {
+    fn offsets(&self, _: &Offsets, _: Duration) -> Result<Offsets, StorageError> {
         if self.is_down.load(Relaxed) {
             return Err(failure());
         }
@@ -60,7 +61,7 @@ impl Log for Topic {
         spec: &SourceSpec<'_>,
         offsets: &Offsets,
         options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
+    ) -> Result<OpenSource, StorageError> {
         let partitions = self.partitions.lock().unwrap();
         let file = |(partition, range): (&i32, &std::ops::Range<u64>)| {
             assert!(
@@ -92,12 +93,12 @@ impl Log for Topic {
     }
 }
 
-impl Connector for Topic {
+impl Source for Topic {
     fn read(
         &self,
         spec: &SourceSpec<'_>,
         options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
+    ) -> Result<OpenSource, StorageError> {
         Log::read(
             self,
             spec,
@@ -105,17 +106,19 @@ impl Connector for Topic {
             options,
         )
     }
+}
 
-    fn log(&self, _: &SourceSpec<'_>) -> Result<Option<Arc<dyn Log>>, EngineError> {
-        Ok(Some(Arc::new(self.clone())))
+impl LogSource for Topic {
+    fn open_log(&self, _: &SourceSpec<'_>) -> Result<Arc<dyn Log>, StorageError> {
+        Ok(Arc::new(self.clone()))
     }
+}
 
-    fn write(&self, _: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        Err(failure())
-    }
-
-    fn publish(&self, _: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        Vec::new()
+impl Topic {
+    pub fn connector(&self, name: &'static str, handles: fn(&Location) -> bool) -> Connector {
+        Connector::new(name, handles)
+            .with_source(Arc::new(self.clone()))
+            .with_log(Arc::new(self.clone()))
     }
 }
 
@@ -146,18 +149,18 @@ impl ReadAt for Text {
 struct WithOffsets<T>(T);
 
 impl SourceReader for WithOffsets<Box<dyn SourceReader>> {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
+    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
         Ok(self
             .0
             .next()?
             .map(|piece| Box::new(WithOffsets(piece)) as Box<dyn Piece>))
     }
 
-    fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
+    fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
         self.0.finish()
     }
 
-    fn check_unchanged(&self) -> Result<(), EngineError> {
+    fn check_unchanged(&self) -> Result<(), StorageError> {
         Ok(())
     }
 
@@ -171,7 +174,7 @@ impl Piece for WithOffsets<Box<dyn Piece>> {
         self.0.seq()
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, EngineError> {
+    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
         let mut decoded = self.0.next_batch()?;
         if let Some(origin) = decoded
             .as_mut()
@@ -214,30 +217,24 @@ impl RawRecords for WithOffsets<Arc<Chunk>> {
 #[derive(Debug)]
 pub struct Disk(pub AtomicUsize);
 
-impl Connector for Disk {
-    fn read(
-        &self,
-        spec: &SourceSpec<'_>,
-        options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
-        Local.read(spec, options)
+#[derive(Debug)]
+pub struct DiskSink(pub Arc<Disk>, pub Arc<DynSink>);
+
+impl TransactionalSink for DiskSink {
+    type Prepared = PreparedCommit;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+        self.1.begin(spec)
     }
 
-    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        Local.write(spec)
-    }
-
-    fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        let publish = |plan: &&serde_json::Value| {
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+        let commit = |plan| {
             self.0
+                .0
                 .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
                 .map_err(|_| failure())?;
-            Local.publish(std::slice::from_ref(plan)).remove(0)
+            self.1.commit(vec![plan]).remove(0)
         };
-        plans.iter().map(publish).collect()
-    }
-
-    fn position(&self, table: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, EngineError> {
-        Local.position(table, sink)
+        prepared.into_iter().map(commit).collect()
     }
 }

@@ -1,8 +1,8 @@
 //! What could give other rows than a batch does not compile.
 
 use super::{OTHERS, scenario, space};
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::Workspace;
+use runi_sql::DataFusionEngine;
 
 const MINUTE: &str = "@window(1m, on=at)";
 const SLIDING: &str = "@window(sliding=2m, every=1m, on=at)";

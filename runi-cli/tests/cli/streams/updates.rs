@@ -1,7 +1,7 @@
 //! `late=update`: late rows change windows that are written.
 
 use super::commands::arrive;
-use super::log::{Disk, Topic};
+use super::log::{Disk, DiskSink, Topic};
 use super::{COUNT, INVALID, OTHERS, event, options, quarantined, space, with_logs};
 use crate::support::{Space, number};
 use runi_engine::run::run;
@@ -113,7 +113,9 @@ fn a_window_of_a_lost_attempt_is_removed_if_its_row_is_too_late_now() {
         with_logs(&space),
         options(&space, &topic, &Topic::default()),
     );
-    options.connectors = options.connectors.with("", disk.clone());
+    options.connectors = options
+        .connectors
+        .map_sinks(|sink| Arc::new(DiskSink(Arc::clone(&disk), sink)));
     topic.add(
         0,
         [300, 301, 10].map(|second| event(second, "ann", second, 1)),

@@ -3,8 +3,9 @@
 use super::log::Topic;
 use super::{COUNT, SINKS, counts, event, lines, options, pipeline, quarantined, space, with_logs};
 use crate::support::Space;
-use runi_engine::error::Blame;
+use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, RunOutcome, Stream, follow, run};
+use runi_io::Blame;
 use runi_model::ir::Pipeline;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -163,7 +164,7 @@ fn the_quarantine_gets_the_same_records_of_files_from_the_disk_as_from_the_memor
             .concat()
             .join("\n"),
         );
-        let mut options = RunOptions::new(space.root());
+        let mut options = RunOptions::new(space.root(), file_connectors());
         (options.stream.cache_bytes, options.stream.closes) = (cache_bytes, true);
         assert!(run(&pipeline(&space), &options).error.is_none());
         assert!(

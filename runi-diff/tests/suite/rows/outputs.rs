@@ -1,8 +1,10 @@
 //! What the scenarios of a workspace write.
 
 use crate::support::engine;
-use runi_engine::run::{RunOptions, SecretOrigin};
+use runi_connectors::file_connectors;
+use runi_engine::run::RunOptions;
 use runi_engine::runner::run_all;
+use runi_io::secret::SecretOrigin;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{Format, Location, Pipeline, Route, SinkNode};
 use runi_model::record::RunStatus;
@@ -65,7 +67,7 @@ pub(crate) fn run(root: &Path, environment: &str) -> Result<BTreeMap<String, Out
         ));
     }
     let pipelines = workspace.pipelines(&*engine(), &[]).unwrap();
-    let mut options = RunOptions::new(root);
+    let mut options = RunOptions::new(root, file_connectors());
     options.workers = Some(1);
     options.recorded = false;
     options.secrets = pipelines

@@ -3,8 +3,8 @@
 use super::{DataFusionScope, constant, is_float, is_time, number, typed};
 use crate::translate::{PERIODS, bare, is_nested};
 use crate::{EmitResult, Unsupported};
-use runi_engine::sql::resolved::{Aggregate, Scalar, SortKey, Window};
 use runi_model::types::DataType;
+use runi_sql::resolved::{Aggregate, Scalar, SortKey, Window};
 
 /// Runi uses them as they are, for values that are not lists or structs.
 const PLAIN: &str = "abs acos ascii asin atan atan2 btrim cbrt character_length chr concat concat_ws contains cos current_date degrees \

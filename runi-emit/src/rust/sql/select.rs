@@ -5,8 +5,8 @@ use super::{DataFusionScope, name, parts, typed};
 use crate::quote::indented;
 use crate::translate::{SelectClause, all_of, bare, chain, select_from};
 use crate::{EmitResult, Unsupported};
-use runi_engine::sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey};
 use runi_model::types::DataType;
+use runi_sql::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 

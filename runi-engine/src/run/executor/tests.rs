@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::run::layout::{PipelineLayout, TreeLayout};
-use crate::sql::{QuerySession, RunClock, SessionOptions};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::catalog::streaming::StreamingTable;
@@ -11,6 +10,7 @@ use datafusion::physical_plan::streaming::PartitionStream;
 use runi_model::contract::OnFail;
 use runi_model::ir::Origin;
 use runi_model::ir::QueryNode;
+use runi_sql::{QuerySession, RunClock, SessionOptions};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         claims: Default::default(),
         last_outputs: Arc::default(),
         needed_rows: std::collections::BTreeMap::new(),
-        connectors: crate::connector::Connectors::default(),
+        connectors: runi_io::connector::Connectors::default(),
         run_id: String::new(),
         scenario: String::new(),
         project: String::new(),

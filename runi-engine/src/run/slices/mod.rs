@@ -8,13 +8,13 @@ mod query;
 mod rows;
 mod wire;
 
-pub(crate) use query::RemoteQuery;
-pub(crate) use rows::RemoteRows;
+pub(super) use query::RemoteQuery;
+pub(super) use rows::RemoteRows;
 
 use crate::error::EngineError;
-use crate::plugin::PluginCalls;
-use crate::sql::{Evaluation, SizeLimits};
 use arrow::array::RecordBatch;
+use runi_sql::plugin::PluginCalls;
+use runi_sql::{Evaluation, SizeLimits};
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::sync::Arc;

@@ -10,13 +10,13 @@ use crate::run::executor::join;
 use crate::run::feed_writer::FeedWriter;
 use crate::run::query::{Batches, QueryPlan};
 use crate::run::start_workers;
-use crate::sql::{Evaluation, QuerySession, SessionOptions};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use futures::StreamExt;
 use futures::executor::{block_on, block_on_stream};
 use runi_model::ir::{NodeId, QueryNode};
+use runi_sql::{Evaluation, QuerySession, SessionOptions};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::Shutdown;
@@ -268,7 +268,7 @@ fn session(
         memory_limit: Some(task.memory_limit),
         spill_directory: Some(directory.to_owned()),
     };
-    QuerySession::for_run(evaluation, &limits)
+    Ok(QuerySession::for_run(evaluation, &limits)?)
 }
 
 /// Receives the rows of `feeds` in their order, and sends the result.

@@ -3,15 +3,15 @@
 use super::wire::{self, Failure, Work};
 use super::{Connection, Remote, run_is_gone};
 use crate::error::EngineError;
-use crate::lock;
 use crate::quarantine::Reason;
-use crate::rows::{Chunk, RawCell, RawRecords, Rows};
-use crate::sql::Evaluation;
 use crate::steps::{FailedRows, RowStep, StepOutput};
 use arrow::array::{AsArray, RecordBatch, UInt32Array};
 use arrow::datatypes::{SchemaRef, UInt32Type};
+use runi_io::rows::{Chunk, RawCell, RawRecords, Rows};
 use runi_model::contract::OnFail;
 use runi_model::ir::RowsNode;
+use runi_model::lock;
+use runi_sql::Evaluation;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex};
 

@@ -4,16 +4,17 @@
 
 use super::Connection;
 use crate::error::EngineError;
-use crate::plugin::PluginCalls;
 use crate::run::spool::{decode, encode};
-use crate::sql::{Evaluation, RunClock, SizeLimits};
 use arrow::array::RecordBatch;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use chrono::DateTime;
+use runi_io::StorageError;
 use runi_model::ir::{NodeId, Plugin, PluginFiles, QueryNode, RowsNode, plugins_in_mut};
 use runi_model::sql::Bindings;
 use runi_plugin::PluginError;
+use runi_sql::plugin::PluginCalls;
+use runi_sql::{Evaluation, QueryError, RunClock, SizeLimits};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -105,9 +106,9 @@ pub(super) enum Failure {
 impl Failure {
     pub(super) fn of(error: EngineError) -> Self {
         match error {
-            EngineError::Query { message, .. } => Self::Query(message),
-            EngineError::OutOfMemory { details, .. } => Self::OutOfMemory(details),
-            EngineError::Plugin { error, .. } => Self::Plugin(error),
+            EngineError::Sql(QueryError::Query { message, .. }) => Self::Query(message),
+            EngineError::Sql(QueryError::OutOfMemory { details, .. }) => Self::OutOfMemory(details),
+            EngineError::Storage(StorageError::Plugin { error, .. }) => Self::Plugin(error),
             other => Self::Other(other.to_string()),
         }
     }
@@ -115,12 +116,14 @@ impl Failure {
     pub(super) fn into_error(self, step: &str) -> EngineError {
         let stage = step.to_owned();
         match self {
-            Self::Query(message) => EngineError::Query { stage, message },
-            Self::OutOfMemory(details) => EngineError::OutOfMemory { stage, details },
-            Self::Plugin(error) => EngineError::Plugin {
+            Self::Query(message) => EngineError::Sql(QueryError::Query { stage, message }),
+            Self::OutOfMemory(details) => {
+                EngineError::Sql(QueryError::OutOfMemory { stage, details })
+            }
+            Self::Plugin(error) => EngineError::Storage(StorageError::Plugin {
                 reading: None,
                 error,
-            },
+            }),
             Self::Other(message) => EngineError::Engine {
                 context: format!("step `{stage}` failed"),
                 message,

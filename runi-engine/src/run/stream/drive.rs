@@ -1,10 +1,12 @@
 //! The loops around the steps of a stream.
 
 use super::Stream;
-use crate::error::{Blame, EngineError};
-use crate::run::{Progress, RunOptions, RunOutcome};
+use crate::error::EngineError;
+use crate::run::progress::Progress;
+use crate::run::{RunOptions, RunOutcome};
 use crate::runner::Event;
 use runi_http::RetryPolicy;
+use runi_io::Blame;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunStatus, StreamRecord};
 use std::sync::Arc;

@@ -5,10 +5,13 @@
 use super::batch::{SourceBatch, StreamBatch};
 use super::state::{SourceState, State};
 use super::{HEARTBEAT, Open};
-use crate::connector::{Bounds, ChangeFeed, Changes, Cursor, Next};
 use crate::error::EngineError;
-use crate::run::{RunOptions, scenario_digest, series};
-use crate::source::{OpenSource, ReadOptions, SourceSpec};
+use crate::run::RunOptions;
+use crate::run::identity::{scenario_digest, series};
+use runi_io::source::{
+    Bounds, ChangeFeed, Changes, Cursor, Next, OpenSource, ReadOptions, SourceSpec,
+};
+use runi_io::{Blame, StorageError};
 use runi_model::diagnostics::changes::SLOT_LOST;
 use runi_model::ir::{ContractBinding, Location, NodeId, Pipeline, Route, SinkNode, WriteMode};
 use runi_model::record::{StageKind, StageRecord};
@@ -78,7 +81,9 @@ impl Follower {
         let feed = options
             .connectors
             .get(&source.location)?
-            .changes(&spec, &series(&options.project, pipeline))?;
+            .changes()
+            .ok_or_else(|| StorageError::no_connector(&source.location))?
+            .open_feed(&spec, &series(&options.project, pipeline))?;
         let scenario = scenario_digest(pipeline);
         let stored = state
             .sources
@@ -149,10 +154,11 @@ impl Follower {
             let next = format!(
                 "replace the rows of the outputs by those that the table has now: `runi run {slug} --accept-gaps`"
             );
-            EngineError::Follow {
+            EngineError::Storage(StorageError::External {
+                category: Blame::Data,
                 code: SLOT_LOST.id,
                 message: format!("cannot follow `{address}`: {why}; {next}"),
-            }
+            })
         };
         if let Some(cursor) = &self.cursor {
             let changes = options.stream.batch_records.clamp(1, i32::MAX as usize);
@@ -319,5 +325,5 @@ fn is_missing(sink: &SinkNode, options: &RunOptions) -> bool {
         .connectors
         .get(&location)
         .and_then(|connector| connector.read(&spec, &ReadOptions::default()));
-    matches!(opened, Err(EngineError::NoInput { .. }))
+    matches!(opened, Err(StorageError::NoInput { .. }))
 }

@@ -1,12 +1,15 @@
 //! Reads the records of a log or of files, for the first time or again.
 
 use super::state::Ranges;
-use crate::connector::{DataFile, FileKey, Log, Offsets};
 use crate::error::EngineError;
-use crate::rows::{CellFailures, Origins, Rows};
-use crate::source::{Decoded, OpenSource, Piece, ReadOptions, SourceSpec, open_files};
 use arrow::array::UInt32Array;
 use arrow::buffer::BooleanBuffer;
+use runi_formats::open_files;
+use runi_io::rows::{CellFailures, Origins, Rows};
+use runi_io::secret::FileKey;
+use runi_io::source::{
+    DataFile, Decoded, Log, Offsets, OpenSource, Piece, ReadOptions, SourceSpec,
+};
 use runi_model::ir::{ContractBinding, Location};
 use std::collections::VecDeque;
 use std::ops::Range;

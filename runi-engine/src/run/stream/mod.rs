@@ -20,7 +20,7 @@
 
 mod batch;
 mod clock;
-mod drive;
+pub(super) mod drive;
 mod follower;
 mod gate;
 mod input;
@@ -33,8 +33,6 @@ mod state;
 mod updates;
 
 pub(super) use batch::{POSITION, Repeated, StreamBatch};
-pub(crate) use drive::catch_up;
-pub use drive::{follow, follow_watched};
 pub(super) use state::State;
 
 use super::{RunOptions, RunOutcome, recover, run_batch};

@@ -5,18 +5,18 @@
 
 use super::batch::{POSITION, StagedOutputs, StreamBatch};
 use super::state::State;
-use crate::connector::NOTES;
 use crate::error::EngineError;
 use crate::quarantine::default_sink;
-use crate::record::RunLog;
+use crate::run::RunOptions;
 use crate::run::context::RunContext;
+use crate::run::identity::series;
 use crate::run::position::{Position, agree, gap, stored};
-use crate::run::{RunOptions, series};
-use crate::sink::{
-    Compaction, ExistingTable, NO_POSITION, NewPosition, PositionChange, SinkSpec, forget_position,
-};
 use arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use runi_io::StorageError;
+use runi_io::connector::{Connector, NOTES, PendingCompaction, TableMaintenance, Target};
+use runi_io::run_log::RunLog;
+use runi_io::sink::{NO_POSITION, NewPosition, PositionChange, SinkSpec};
 use runi_model::glob::matcher;
 use runi_model::ir::{
     Format, Location, NodeKind, Pipeline, Route, SinkNode, SourceNode, WriteMode,
@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// A Delta table keeps this many of the last positions, and those with which its files were combined. A restore can go back to them.
 const KEPT_POSITIONS: usize = 20;
@@ -48,7 +49,7 @@ pub(super) struct Outputs {
     mark: String,
     positions: Vec<PositionFile>,
     /// Those that have started, by the name of their sink.
-    compactions: BTreeMap<String, Compaction>,
+    compactions: BTreeMap<String, Box<dyn PendingCompaction>>,
 }
 
 #[derive(Clone)]
@@ -328,33 +329,36 @@ impl Outputs {
         } else {
             None
         };
-        for sink in pipeline
-            .sinks
-            .iter()
-            .filter(|sink| sink.location.format == Format::Delta)
-        {
+
+        let series = series(&options.project, pipeline);
+        for sink in &pipeline.sinks {
             let location = options.connectors.written(&sink.location);
-            let path = if location.scheme().is_some() {
-                PathBuf::from(&location.path)
-            } else {
-                options.root.join(&location.path)
+            let Ok(Some(maintenance)) = options
+                .connectors
+                .get(&location)
+                .map(Connector::maintenance)
+            else {
+                continue;
             };
+            let target = Target {
+                root: &options.root,
+                location: &location,
+                series: &series,
+            };
+
             // If one of these steps fails, the rows are still correct, and `runi table` can do its work.
-            if let Some(Err(error)) =
-                old.map(|old| forget_position(&path, &series(&options.project, pipeline), old))
-            {
+            if let Some(Err(error)) = old.map(|old| maintenance.delete_checkpoint(&target, old)) {
                 tracing::warn!(sink = sink.name, %error, "cannot delete an old position");
             }
-            let table =
-                || ExistingTable::open(&options.root, &path, Arc::clone(&options.interrupt));
+
             let done = if is_due {
-                self.look_after(&sink.name, table)
+                self.maintain(&sink.name, maintenance, &target, &options.interrupt)
             } else if starts_early
                 && sink.mode == WriteMode::Append
                 && !self.compactions.contains_key(&sink.name)
             {
-                table()
-                    .and_then(Compaction::start)
+                maintenance
+                    .start_compaction(&target, &options.interrupt)
                     .map(|started| _ = self.compactions.insert(sink.name.clone(), started))
             } else {
                 Ok(())
@@ -365,18 +369,21 @@ impl Outputs {
         }
     }
 
-    fn look_after(
+    fn maintain(
         &mut self,
         sink: &str,
-        table: impl Fn() -> Result<ExistingTable, EngineError>,
-    ) -> Result<(), EngineError> {
-        let table = table()?;
+        maintenance: &dyn TableMaintenance,
+        target: &Target<'_>,
+        interrupt: &Arc<AtomicBool>,
+    ) -> Result<(), StorageError> {
         let combined = match self.compactions.entry(sink.to_owned()) {
             Entry::Occupied(started) if !started.get().is_ready() => Ok(()),
             Entry::Occupied(started) => started.remove().commit(),
-            Entry::Vacant(_) => Compaction::start(table.clone()).and_then(Compaction::commit),
+            Entry::Vacant(_) => maintenance
+                .start_compaction(target, interrupt)
+                .and_then(PendingCompaction::commit),
         };
-        table.expire().and(combined)
+        maintenance.expire_versions(target, interrupt).and(combined)
     }
 }
 

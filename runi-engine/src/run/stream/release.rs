@@ -2,9 +2,9 @@
 
 use super::input::Input;
 use super::spill::Spilled;
-use crate::error::EngineError;
-use crate::lock;
-use crate::source::{Decoded, InputFile, OpenSource, Piece, SourceReader, contract_schema};
+use runi_io::StorageError;
+use runi_io::source::{Decoded, InputFile, OpenSource, Piece, SourceReader, contract_schema};
+use runi_model::lock;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
@@ -53,17 +53,17 @@ struct ReleasedPiece {
 }
 
 impl SourceReader for Reader {
-    fn next(&self) -> Result<Option<Box<dyn Piece>>, EngineError> {
+    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
         Ok(lock(&self.pieces)
             .pop_front()
             .map(|piece| Box::new(piece) as Box<dyn Piece>))
     }
 
-    fn finish(&self) -> Result<Vec<InputFile>, EngineError> {
+    fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
         Ok(self.read.clone())
     }
 
-    fn check_unchanged(&self) -> Result<(), EngineError> {
+    fn check_unchanged(&self) -> Result<(), StorageError> {
         Ok(())
     }
 
@@ -77,10 +77,10 @@ impl Piece for ReleasedPiece {
         self.seq
     }
 
-    fn next_batch(&mut self) -> Result<Option<Decoded>, EngineError> {
+    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
         match self.rows.take() {
             Some(Released::Rows(decoded)) => Ok(Some(decoded)),
-            Some(Released::Spilled(batch, rows)) => batch.take(rows).map(Some),
+            Some(Released::Spilled(batch, rows)) => Ok(batch.take(rows).map(Some)?),
             None => Ok(None),
         }
     }

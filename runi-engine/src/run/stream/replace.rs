@@ -5,16 +5,15 @@
 
 use super::clock::times;
 use super::updates::{Grid, Windows};
-use crate::connector::Sink;
-use crate::error::EngineError;
-use crate::rows::DELETED;
-use crate::sink::Staged;
 use arrow::array::{
     ArrayRef, BooleanArray, RecordBatch, TimestampMicrosecondArray, new_null_array,
 };
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, FieldRef, SchemaRef};
 use arrow::error::ArrowError;
+use runi_io::StorageError;
+use runi_io::rows::DELETED;
+use runi_io::sink::{Sink, Staged};
 use runi_model::ir::{Pipeline, SinkNode, WriteMode};
 use rustc_hash::FxHashSet;
 use std::sync::Arc;
@@ -108,7 +107,7 @@ impl Replacing {
 }
 
 impl Sink for Replacing {
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         times(batch, &self.column)?
             .0
             .iter()
@@ -116,13 +115,13 @@ impl Sink for Replacing {
         self.output.write(batch)
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Staged, EngineError> {
+    fn finish(mut self: Box<Self>) -> Result<Staged, StorageError> {
         let mut edges: Vec<i64> = self.empty.drain().collect();
         edges.sort_unstable();
         for edges in edges.chunks(BATCH_ROWS) {
             let batch = self
                 .deletions(edges)
-                .map_err(EngineError::engine("cannot remove the rows of a window"))?;
+                .map_err(StorageError::engine("cannot remove the rows of a window"))?;
             self.output.write(&batch)?;
         }
         self.output.finish()

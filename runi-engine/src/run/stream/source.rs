@@ -6,13 +6,13 @@ use super::gate::{Cut, Entry, Gate, Limits, session_keys};
 use super::input::{Again, Batches, Input, Part, offsets, origins, take};
 use super::release::{self, Released};
 use super::state::{Ranges, SeenFile, SourceState, State};
-use crate::connector::{DataFile, Offsets};
-use crate::digest;
 use crate::error::EngineError;
-use crate::quarantine::SourcePrivacy;
-use crate::rows::Rows;
-use crate::run::{Rewrites, RunOptions};
-use crate::source::{Decoded, InputFile, content, still_has};
+use crate::run::RunOptions;
+use runi_io::digests::digest;
+use runi_io::redaction::SourcePrivacy;
+use runi_io::rewrites::Rewrites;
+use runi_io::rows::Rows;
+use runi_io::source::{DataFile, Decoded, InputFile, Offsets, content, still_has};
 use runi_model::contract::OnFail;
 use runi_model::ir::{EventTime, NodeId, Pipeline, StreamSource, StreamWindow, WindowKind};
 use runi_model::record::{ClauseCount, RuleCount, StageKind, StageRecord};
@@ -86,7 +86,9 @@ impl Source {
             key,
             log: None,
         };
-        input.log = options.connectors.log(&input.spec())?;
+        if let Some(logs) = options.connectors.get(input.spec().location)?.log() {
+            input.log = Some(logs.open_log(&input.spec())?);
+        }
         let held = std::mem::take(&mut state.held);
         let mut source = Self {
             node,
@@ -253,7 +255,11 @@ impl Source {
         for file in files.into_iter().filter(|file| file.bytes > 0) {
             if self.privacy.shown_path(&self.input.name, &file.name) != *file.name {
                 let why = "has sensitive values in its paths, which the position of a stream would show; write them into the files instead";
-                return Err(self.input.spec().bad_input(&self.input.location.path, why));
+                return Err(self
+                    .input
+                    .spec()
+                    .bad_input(&self.input.location.path, why)
+                    .into());
             }
             let Some(seen) = self.state.files.get_mut(&*file.name) else {
                 self.unread.push_back(file);
@@ -428,9 +434,13 @@ impl Source {
     ) -> Result<Vec<InputFile>, EngineError> {
         loop {
             // An error may mean that the file is still being written. `check_unchanged` then returns a better one.
-            let next = batches
-                .next_batch()
-                .or_else(|error| batches.source.reader.check_unchanged().and(Err(error)));
+            let next = batches.next_batch().or_else(|error| {
+                batches
+                    .source
+                    .reader
+                    .check_unchanged()
+                    .and(Err(error.into()))
+            });
             let Some(mut decoded) = next? else { break };
             self.news.read += (decoded.rows.len() + decoded.malformed.len()) as u64;
             if !decoded.malformed.is_empty() {

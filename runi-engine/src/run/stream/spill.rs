@@ -2,17 +2,17 @@
 
 use super::input::{origins, take};
 use crate::error::EngineError;
-use crate::rows::{CellFailures, Chunk, Origins, RawCell, RawRecords, Rows, Unpack};
 use crate::run::spool;
-use crate::sealed::SealedFile;
-use crate::sink::TempDirectory;
-use crate::source::Decoded;
 use arrow::array::{
     ArrayRef, AsArray, BooleanArray, LargeBinaryArray, LargeBinaryBuilder, RecordBatch,
 };
 use arrow::buffer::Buffer;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
+use runi_io::rows::{CellFailures, Chunk, Origins, RawCell, RawRecords, Rows, Unpack};
+use runi_io::sealed::SealedFile;
+use runi_io::source::Decoded;
+use runi_io::temp::TempDirectory;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};

@@ -2,10 +2,10 @@
 
 use super::clock::Clock;
 use super::updates::Provisional;
-use crate::connector::Connectors;
-use crate::digest;
 use crate::error::EngineError;
-use crate::source::SourceSpec;
+use runi_io::connector::Connectors;
+use runi_io::digests::digest;
+use runi_io::source::SourceSpec;
 use runi_model::ir::{Node, NodeKind, Pipeline, SourceNode, Stream, StreamSource};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

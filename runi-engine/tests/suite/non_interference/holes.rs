@@ -1,6 +1,5 @@
 //! An engine that keeps quiet about some of the influences between columns.
 
-use runi_engine::sql::DataFusionEngine;
 use runi_model::ir::MinGroup;
 use runi_model::schema::Schema;
 use runi_model::sql::{
@@ -8,6 +7,7 @@ use runi_model::sql::{
     TypedQuery,
 };
 use runi_model::types::DataType;
+use runi_sql::DataFusionEngine;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hole {

@@ -2,10 +2,10 @@
 
 #![allow(dead_code)]
 
-use runi_engine::error::EngineError;
-use runi_engine::sql::CompiledExpr;
+use runi_engine::EngineError;
 use runi_model::contract::{Contract, Field};
 use runi_model::types::DataType;
+use runi_sql::CompiledExpr;
 
 /// A contract that has only these fields.
 pub(crate) fn contract(fields: Vec<Field>) -> Contract {

@@ -2,6 +2,7 @@
 
 use super::support::Fixture;
 use crate::sink::tables::ids;
+use runi_connectors::file_connectors;
 use runi_engine::run::{Rerun, RunOptions, run};
 use runi_model::record::{NotWritten, RunRecord, RunStatus};
 
@@ -27,7 +28,7 @@ fn run_with(fixture: &Fixture, again: bool) -> RunRecord {
         pipeline,
         &RunOptions {
             rerun,
-            ..RunOptions::new(fixture.root())
+            ..RunOptions::new(fixture.root(), file_connectors())
         },
     );
     assert_eq!(
@@ -137,7 +138,10 @@ fn rows_of_another_scenario_are_added_once_although_it_writes_them_again() {
         ]);
         let run_all = || {
             for pipeline in fixture.pipelines() {
-                let outcome = run(&pipeline, &RunOptions::new(fixture.root()));
+                let outcome = run(
+                    &pipeline,
+                    &RunOptions::new(fixture.root(), file_connectors()),
+                );
                 assert_eq!(outcome.error.map(|error| error.to_string()), None);
             }
             ids(&fixture.root().join("all"))
@@ -198,7 +202,7 @@ fn two_projects_and_two_sinks_have_their_own_batches() {
     for (project, rows) in [("one", 2), ("two", 4), ("one", 4), ("two", 4)] {
         let options = RunOptions {
             project: project.to_owned(),
-            ..RunOptions::new(fixture.root())
+            ..RunOptions::new(fixture.root(), file_connectors())
         };
         assert!(run(pipeline, &options).error.is_none());
         assert_eq!(ids(&fixture.root().join("all")).len(), rows, "{project}");

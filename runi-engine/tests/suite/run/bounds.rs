@@ -1,7 +1,8 @@
 //! Tests the memory limits for values.
 
 use crate::run::support::Fixture;
-use runi_engine::error::EngineError;
+use runi_connectors::file_connectors;
+use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, RunOutcome, run};
 
 const CONTRACT: &str = "Contract: Row\n  id  int64  @required\n  n   int64  @required\n";
@@ -51,7 +52,7 @@ fn with_memory(fixture: &Fixture, bytes: usize) -> RunOutcome {
     let options = RunOptions {
         memory_limit: bytes,
         workers: Some(1),
-        ..RunOptions::new(fixture.root())
+        ..RunOptions::new(fixture.root(), file_connectors())
     };
     run(&fixture.pipelines()[0], &options)
 }
@@ -147,7 +148,7 @@ fn spilled(sql: &str, memory: usize) -> (RunOutcome, String) {
     let options = RunOptions {
         memory_limit: memory,
         workers: Some(2),
-        ..RunOptions::new(fixture.root())
+        ..RunOptions::new(fixture.root(), file_connectors())
     };
     let outcome = run(&fixture.pipelines()[0], &options);
     let out = if outcome.error.is_some() {
@@ -225,7 +226,7 @@ fn joined(sql: &str, workers: usize) -> Result<Vec<String>, EngineError> {
     let options = RunOptions {
         memory_limit: 8 << 20,
         workers: Some(workers),
-        ..RunOptions::new(fixture.root())
+        ..RunOptions::new(fixture.root(), file_connectors())
     };
     match run(&fixture.pipelines()[0], &options).error {
         Some(error) => Err(error),

@@ -3,26 +3,29 @@
 use super::support::Fixture;
 use crate::sink::tables::ids;
 use arrow::array::RecordBatch;
-use runi_engine::connector::{Connector, Connectors, Local, Sink};
-use runi_engine::error::{Blame, EngineError};
-use runi_engine::record::RunLog;
+use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, RunOutcome, run};
-use runi_engine::sink::{Batch, Ending, Published, SinkSpec, Staged, StagedOutput};
-use runi_engine::source::{OpenSource, ReadOptions, SourceSpec};
+use runi_io::run_log::RunLog;
+use runi_io::sink::{
+    Batch, DynSink, Ending, PreparedCommit, Published, Sink, SinkSpec, Staged, StagedOutput,
+    TransactionalSink,
+};
+use runi_io::{Blame, StorageError};
 use runi_model::record::RunRecord;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The local disk. A single call fails: the one after this number of calls.
 #[derive(Debug, Clone)]
 struct Faulty(Arc<AtomicUsize>);
 
 impl Faulty {
-    fn call(&self) -> Result<(), EngineError> {
+    fn call(&self) -> Result<(), StorageError> {
         if self.0.fetch_sub(1, Relaxed) == 0 {
-            return Err(EngineError::io("write", "disk")(std::io::Error::other(
+            return Err(StorageError::io("write", "disk")(std::io::Error::other(
                 "injected",
             )));
         }
@@ -30,29 +33,25 @@ impl Faulty {
     }
 }
 
-impl Connector for Faulty {
-    fn read(
-        &self,
-        spec: &SourceSpec<'_>,
-        options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
-        Local.read(spec, options)
+#[derive(Debug)]
+struct FaultyConnector(Faulty, Arc<DynSink>);
+
+impl TransactionalSink for FaultyConnector {
+    type Prepared = PreparedCommit;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+        self.0.call()?;
+        Ok(Box::new(FaultySink(self.0.clone(), self.1.begin(spec)?)))
     }
 
-    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        self.call()?;
-        Ok(Box::new(FaultySink(self.clone(), Local.write(spec)?)))
-    }
-
-    /// Fails before or after an output is published.
-    fn publish(&self, plans: &[&Value]) -> Vec<Result<Ending, EngineError>> {
-        let publish = |plan: &&Value| {
-            self.call()?;
-            let ending = Local.publish(&[*plan]).remove(0)?;
-            self.call()?;
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+        let commit = |plan| {
+            self.0.call()?;
+            let ending = self.1.commit(vec![plan]).remove(0)?;
+            self.0.call()?;
             Ok(ending)
         };
-        plans.iter().map(publish).collect()
+        prepared.into_iter().map(commit).collect()
     }
 }
 
@@ -60,12 +59,12 @@ impl Connector for Faulty {
 struct FaultySink(Faulty, Box<dyn Sink>);
 
 impl Sink for FaultySink {
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), EngineError> {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
         self.0.call()?;
         self.1.write(batch)
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged, EngineError> {
+    fn finish(self: Box<Self>) -> Result<Staged, StorageError> {
         self.0.call()?;
         Ok(Box::new(FaultyOutput(self.0, self.1.finish()?)))
     }
@@ -79,7 +78,7 @@ impl StagedOutput for FaultyOutput {
         self.1.published()
     }
 
-    fn prepare(&mut self, batch: &Batch) -> Result<Value, EngineError> {
+    fn prepare(&mut self, batch: &Batch) -> Result<PreparedCommit, StorageError> {
         let plan = self.1.prepare(batch)?;
         self.0.call()?;
         Ok(plan)
@@ -109,8 +108,9 @@ fn workspace() -> Fixture {
 
 fn run_after(fixture: &Fixture, calls: usize) -> (RunOutcome, bool) {
     let left = Arc::new(AtomicUsize::new(calls));
-    let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default().with("", Arc::new(Faulty(Arc::clone(&left))));
+    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    options.connectors = file_connectors()
+        .map_sinks(|sink| Arc::new(FaultyConnector(Faulty(Arc::clone(&left)), sink)));
     let outcome = run(&fixture.pipelines()[0], &options);
     // The counter wraps around at the call that fails.
     (outcome, left.load(Relaxed) > calls)
@@ -195,25 +195,21 @@ fn after_any_error_the_next_run_leaves_each_row_once() {
 
 /// The local disk. The run log becomes unusable while a run publishes.
 #[derive(Debug)]
-struct WithoutLog(PathBuf);
+struct WithoutLog(PathBuf, Arc<DynSink>);
 
-impl Connector for WithoutLog {
-    fn read(
-        &self,
-        spec: &SourceSpec<'_>,
-        options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
-        Local.read(spec, options)
+impl TransactionalSink for WithoutLog {
+    type Prepared = PreparedCommit;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+        self.1.begin(spec)
     }
 
-    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        Local.write(spec)
-    }
-
-    fn publish(&self, plans: &[&Value]) -> Vec<Result<Ending, EngineError>> {
-        std::fs::rename(&self.0, self.0.with_extension("aside")).unwrap();
-        std::fs::create_dir(&self.0).unwrap();
-        Local.publish(plans)
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+        if self.0.is_file() {
+            std::fs::rename(&self.0, self.0.with_extension("aside")).unwrap();
+            std::fs::create_dir(&self.0).unwrap();
+        }
+        self.1.commit(prepared)
     }
 }
 
@@ -225,8 +221,9 @@ fn a_run_that_cannot_be_logged_says_that_its_outputs_are_published() {
         std::fs::remove_dir(&log).unwrap();
         std::fs::rename(log.with_extension("aside"), &log).unwrap();
     };
-    let mut options = RunOptions::new(fixture.root());
-    options.connectors = Connectors::default().with("", Arc::new(WithoutLog(log.clone())));
+    let mut options = RunOptions::new(fixture.root(), file_connectors());
+    options.connectors =
+        file_connectors().map_sinks(|sink| Arc::new(WithoutLog(log.clone(), sink)));
     let outcome = run(&fixture.pipelines()[0], &options);
     assert!(outcome.error.is_none());
     let error = outcome.log_error.unwrap();

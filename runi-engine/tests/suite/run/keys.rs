@@ -1,6 +1,7 @@
 //! Tests keys, uniqueness and references, which need all rows of a run.
 
 use super::support::{Fixture, counts, stage};
+use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, RunOutcome, run};
 use std::io::Write;
 use std::sync::Arc;
@@ -148,7 +149,7 @@ Scenario: Refer
 /// Adds a row to the source during the run. This usually happens in the second pass.
 fn run_with_growing_source(fixture: &Fixture) -> RunOutcome {
     let pipelines = fixture.pipelines();
-    let mut options = RunOptions::new(fixture.root());
+    let mut options = RunOptions::new(fixture.root(), file_connectors());
     (options.workers, options.buffer_bytes) = (Some(1), 1 << 20);
     let (progress, path) = (
         Arc::clone(&options.progress),

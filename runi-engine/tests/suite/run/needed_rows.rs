@@ -1,6 +1,7 @@
 //! If the first step only keeps some rows, partitions without such rows are not read.
 
 use super::support::{Fixture, stage};
+use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
 use runi_model::record::RunStatus;
 
@@ -27,7 +28,10 @@ fn read(contract: &str, step: &str, tags: &str) -> (u64, Vec<String>) {
     let fixture = Fixture::new(&files);
     let mut last = None;
     for pipeline in fixture.pipelines() {
-        let outcome = run(&pipeline, &RunOptions::new(fixture.root()));
+        let outcome = run(
+            &pipeline,
+            &RunOptions::new(fixture.root(), file_connectors()),
+        );
         assert_eq!(
             (
                 outcome.error.map(|error| error.to_string()),

@@ -1,8 +1,9 @@
 //! Tests the outputs of a run.
 
 use super::support::Fixture;
-use runi_engine::error::EngineError;
-use runi_engine::record::RunLog;
+use runi_connectors::file_connectors;
+use runi_engine::EngineError;
+use runi_io::run_log::RunLog;
 use runi_model::record::RunStatus;
 
 fn fixture(quality: &str, rows: usize) -> Fixture {
@@ -104,13 +105,13 @@ fn the_log_contains_the_real_path_of_an_output() {
 fn an_interrupted_run_publishes_nothing() {
     let fixture = fixture("", 10);
     let pipelines = fixture.pipelines();
-    let mut options = runi_engine::run::RunOptions::new(fixture.root());
+    let mut options = runi_engine::run::RunOptions::new(fixture.root(), file_connectors());
     options
         .interrupt
         .store(true, std::sync::atomic::Ordering::Relaxed);
     options.secrets = pipelines[0]
         .secrets()
-        .map(|key| (key.clone(), runi_engine::run::SecretOrigin::Test))
+        .map(|key| (key.clone(), runi_io::secret::SecretOrigin::Test))
         .collect();
     let outcome = runi_engine::run::run(&pipelines[0], &options);
     assert!(matches!(outcome.error, Some(EngineError::Interrupted)));

@@ -1,9 +1,10 @@
 //! Tests several pipelines: their order, failures and signals.
 
 use super::support::Fixture;
-use runi_engine::error::Blame;
+use runi_connectors::file_connectors;
 use runi_engine::run::RunOptions;
 use runi_engine::runner::{Event, Summary, run_all};
+use runi_io::Blame;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRunReason, RunStatus};
 use std::path::Path;
@@ -45,7 +46,7 @@ fn events(
     keep_going: bool,
     on_event: &dyn Fn(&str, &RunOptions),
 ) -> (Vec<String>, Summary) {
-    let options = RunOptions::new(root);
+    let options = RunOptions::new(root, file_connectors());
     let mut told = Vec::new();
     let mut current = None;
     let summary = run_all(pipelines, &options, keep_going, &mut |event| {
@@ -159,7 +160,7 @@ fn pipelines_in_a_cycle_are_rejected() {
         serde_json::from_str(&documents.replace("data/rows.csv", "out/report.csv")).unwrap();
     let error = run_all(
         &pipelines,
-        &RunOptions::new(fixture.root()),
+        &RunOptions::new(fixture.root(), file_connectors()),
         true,
         &mut |event| panic!("{event:?}"),
     )

@@ -1,8 +1,8 @@
 //! Tests which problems prevent selected scenarios from running.
 
 use super::support::Fixture;
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::{Runnable, Workspace};
+use runi_sql::DataFusionEngine;
 
 const ROW: &str = "Contract: Row\n  @version(1.0.0)\n  @owner(x)\n  id int64 @required\n";
 

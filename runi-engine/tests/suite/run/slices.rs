@@ -1,12 +1,14 @@
 //! Steps that another process computes. Threads play its part here, and the same run without them is the oracle.
 
 use super::support::{Fixture, stage};
+use runi_connectors::file_connectors;
 use runi_engine::run::{Connection, RunOptions, StepSlice, run, serve_step};
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::{RunRecord, StageRecord};
 use serde_json::Value;
 use std::io::Read;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, mpsc};
 
 /// Each connection gets a thread with `serve`.
@@ -36,7 +38,7 @@ fn in_slices(
         slices: steps
             .map(|node| (node.name.clone(), slice.clone()))
             .collect(),
-        ..RunOptions::new(fixture.root())
+        ..RunOptions::new(fixture.root(), file_connectors())
     }
 }
 

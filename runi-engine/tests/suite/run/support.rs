@@ -1,10 +1,12 @@
 //! Helpers for workspaces in a temporary directory.
 
-use runi_engine::run::{RunOptions, RunOutcome, SecretOrigin, run};
-use runi_engine::sql::DataFusionEngine;
+use runi_connectors::file_connectors;
+use runi_engine::run::{RunOptions, RunOutcome, run};
+use runi_io::secret::SecretOrigin;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::Pipeline;
 use runi_model::record::{RunRecord, RunStatus, StageRecord};
+use runi_sql::DataFusionEngine;
 use std::path::Path;
 
 pub(crate) struct Fixture {
@@ -66,7 +68,7 @@ impl Fixture {
     pub(crate) fn outcome(&self, workers: usize) -> RunOutcome {
         let pipelines = self.pipelines();
         assert_eq!(pipelines.len(), 1);
-        let mut options = RunOptions::new(self.root());
+        let mut options = RunOptions::new(self.root(), file_connectors());
         options.workers = Some(workers);
         options.buffer_bytes = 1 << 20;
         options.secrets = pipelines[0]

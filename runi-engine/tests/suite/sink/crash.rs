@@ -3,7 +3,7 @@
 use crate::sink::support::{
     csv, delta, json, leftovers, opened, parquet, rows, schema, spec, sweep, write,
 };
-use runi_engine::error::EngineError;
+use runi_io::StorageError;
 use runi_model::ir::Location;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -80,7 +80,7 @@ fn child_fills_the_disk() {
     assert!(
         matches!(
             error,
-            EngineError::Io {
+            StorageError::Io {
                 action: "write",
                 ..
             }
@@ -121,7 +121,7 @@ fn killed_while_writing(format: &str) -> (TempDir, Vec<(String, Vec<u8>)>) {
     }
     assert!(matches!(
         opened(root.path(), &location),
-        Err(EngineError::Busy { .. })
+        Err(StorageError::Busy { .. })
     ));
     assert_eq!(sweep(root.path()).files, 0, "it lives");
     run.kill().unwrap();

@@ -4,9 +4,10 @@ use crate::sink::support::{delta, open, read_parquet, rows, schema, spec, write}
 use arrow::array::{ArrayRef, AsArray, Int32Array, Int64Array, RecordBatch};
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, TimeUnit};
-use runi_engine::error::EngineError;
-use runi_engine::sink::SinkSpec;
-use runi_engine::source::ReadOptions;
+use runi_connectors::file_connectors;
+use runi_io::StorageError;
+use runi_io::sink::SinkSpec;
+use runi_io::source::ReadOptions;
 use runi_model::ir::WriteMode;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -72,7 +73,7 @@ fn a_signal_stops_the_writing_of_partitions() {
     let mut sink = open(&spec).unwrap();
     sink.write(&rows(0, 1000)).unwrap();
     spec.interrupt.store(true, Ordering::Relaxed);
-    assert!(matches!(sink.finish(), Err(EngineError::Interrupted)));
+    assert!(matches!(sink.finish(), Err(StorageError::Interrupted)));
     assert!(!root.path().join("trades/_delta_log").exists());
 }
 
@@ -175,17 +176,9 @@ fn a_table_gets_new_columns() {
         std::slice::from_ref(&second),
     );
     let schema = || {
-        let table = runi_engine::connector::Connectors::default();
-        let spec = runi_engine::source::SourceSpec {
-            name: "t",
-            location: &location,
-            contract: None,
-            root: root.path(),
-            read_before: None,
-            needed: &[],
-            key: None,
-        };
-        let options = runi_engine::source::ReadOptions {
+        let table = file_connectors();
+        let spec = runi_io::source::SourceSpec::of("t", &location, None, root.path());
+        let options = runi_io::source::ReadOptions {
             batch_rows: 10,
             chunk_bytes: 10,
         };
@@ -406,7 +399,7 @@ fn runs_can_create_the_same_table_at_the_same_time() {
     let root = tempdir().unwrap();
     let (start, claims) = (
         std::sync::Barrier::new(4),
-        runi_engine::sink::Claims::default(),
+        runi_io::commit::Claims::default(),
     );
     let open_all = || {
         let opened = (0..200).map(|number| {

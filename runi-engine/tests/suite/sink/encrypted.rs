@@ -8,10 +8,11 @@ use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderB
 use parquet::encryption::decrypt::FileDecryptionProperties;
 use parquet::encryption::encrypt::{EncryptionPropertiesBuilder, FileEncryptionProperties};
 use parquet::file::properties::WriterProperties;
-use runi_engine::connector::Connectors;
-use runi_engine::error::EngineError;
-use runi_engine::run::SecretOrigin;
-use runi_engine::source::{ReadOptions, SourceSpec};
+use runi_connectors::file_connectors;
+use runi_io::StorageError;
+use runi_io::connector::Connectors;
+use runi_io::secret::SecretOrigin;
+use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::ir::{Format, Location};
 use runi_model::types::DataType;
 use std::fs::File;
@@ -25,7 +26,7 @@ fn connectors(root: &Path) -> Connectors {
     std::fs::write(root.join("ours"), hex::encode(KEY)).unwrap();
     std::fs::write(root.join("other"), "00".repeat(32)).unwrap();
     std::fs::write(root.join("weak"), "hunter2").unwrap();
-    Connectors::default().with_secrets(root, |reference| {
+    file_connectors().with_secrets(root, |reference| {
         Some(SecretOrigin::File(
             reference.strip_prefix("secret://keys/")?.into(),
         ))
@@ -42,17 +43,9 @@ fn encrypted(path: &str, key: &str) -> Location {
 }
 
 /// The sum of the column `id`.
-fn sum(root: &Path, location: &Location) -> Result<i64, EngineError> {
+fn sum(root: &Path, location: &Location) -> Result<i64, StorageError> {
     let contract = contract(vec![field("id", DataType::Int64)]);
-    let spec = SourceSpec {
-        name: "rows",
-        location,
-        contract: Some(&contract),
-        root,
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
+    let spec = SourceSpec::of("rows", location, Some(&contract), root);
     let source = connectors(root).read(&spec, &ReadOptions::default())?;
     let mut sum = 0;
     while let Some(mut piece) = source.reader.next()? {

@@ -10,8 +10,7 @@ use arrow::array::{
 use arrow::datatypes::{DataType, Field, Int32Type, Schema, TimeUnit};
 use parquet::basic::Compression;
 use parquet::file::reader::{FileReader, SerializedFileReader};
-use runi_engine::error::EngineError;
-
+use runi_io::StorageError;
 use runi_model::ir::{Csv, Format, Location};
 use std::fs::File;
 use std::io::Read;
@@ -409,7 +408,7 @@ fn a_batch_with_other_columns_is_rejected() {
     .unwrap();
     let error = sink.write(&nulls).unwrap_err();
     assert!(
-        matches!(&error, EngineError::Engine { message, .. } if message.contains("`id` must not be null")),
+        matches!(&error, StorageError::Engine { message, .. } if message.contains("`id` must not be null")),
         "{error}"
     );
     let two = Arc::new(Schema::new(vec![

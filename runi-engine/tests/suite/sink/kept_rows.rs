@@ -5,10 +5,11 @@ use crate::sink::tables::active_files;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
 use proptest::prelude::*;
-use runi_engine::connector::{Connector, Connectors, Local, Sink};
-use runi_engine::error::EngineError;
-use runi_engine::sink::{Batch, Ending, SinkSpec};
-use runi_engine::source::{OpenSource, ReadOptions, SourceSpec};
+use runi_connectors::file_connectors;
+use runi_io::StorageError;
+use runi_io::connector::Connectors;
+use runi_io::sink::{Batch, Ending, Sink, SinkSpec};
+use runi_io::source::ReadOptions;
 use runi_model::ir::WriteMode;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -83,7 +84,7 @@ fn write(
     changes: &[Change],
     parts: usize,
     connectors: &Connectors,
-) -> Result<(), EngineError> {
+) -> Result<(), StorageError> {
     let is_history = matches!(mode, WriteMode::History { .. });
     let location = delta("table");
     let mut sink = open(&SinkSpec {
@@ -96,7 +97,7 @@ fn write(
         .chunks(changes.len().div_ceil(parts).max(1))
         .for_each(|part| sink.write(&batch(part, is_history)).unwrap());
     let staged = vec![("out".to_owned(), sink.finish().unwrap())];
-    runi_engine::sink::publish(root, connectors, staged, &Batch::default(), None)
+    runi_io::commit::publish(root, connectors, staged, &Batch::default(), None)
         .map(|(_, journal)| journal.remove())
 }
 
@@ -165,7 +166,7 @@ proptest! {
             // One change for each row.
             let changes: BTreeMap<i64, Option<String>> = changes.into_iter().map(|((id, _), text)| (id, text)).collect();
             let list: Vec<Change> = changes.iter().map(|(id, text)| (*id, 0, text.clone())).collect();
-            write(root.path(), (&mode, vectors), &list, parts, &Connectors::default()).unwrap();
+            write(root.path(), (&mode, vectors), &list, parts, &file_connectors()).unwrap();
             for (id, text) in changes {
                 match text {
                     Some(text) => expected.insert(id, text),
@@ -186,7 +187,7 @@ proptest! {
         let mut seen: BTreeMap<i64, BTreeMap<i64, Option<String>>> = BTreeMap::new();
         for changes in batches {
             let list: Vec<Change> = changes.iter().map(|((id, at), text)| (*id, *at, text.clone())).collect();
-            write(root.path(), (&mode, vectors), &list, parts, &Connectors::default()).unwrap();
+            write(root.path(), (&mode, vectors), &list, parts, &file_connectors()).unwrap();
             for ((id, at), text) in changes {
                 seen.entry(id).or_default().insert(at, text);
             }
@@ -208,25 +209,19 @@ proptest! {
 
 /// The local disk, whose outputs cannot be published.
 #[derive(Debug)]
-struct Broken;
+struct Broken(Arc<DynSink>);
 
-impl Connector for Broken {
-    fn read(
-        &self,
-        spec: &SourceSpec<'_>,
-        options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
-        Local.read(spec, options)
+impl TransactionalSink for Broken {
+    type Prepared = PreparedCommit;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+        self.0.begin(spec)
     }
 
-    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        Local.write(spec)
-    }
-
-    fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        plans
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+        prepared
             .iter()
-            .map(|_| Err(EngineError::Interrupted))
+            .map(|_| Err(StorageError::Interrupted))
             .collect()
     }
 }
@@ -255,11 +250,11 @@ fn a_merge_that_was_interrupted_is_completed() {
             (&mode, vectors),
             &(1..9).map(|id| (id, 0, text("c"))).collect::<Vec<_>>(),
             1,
-            &Connectors::default(),
+            &file_connectors(),
         )
         .unwrap();
         let before = table(root.path());
-        let broken = Connectors::default().with("", Arc::new(Broken));
+        let broken = file_connectors().map_sinks(|sink| Arc::new(Broken(sink)));
         write(
             root.path(),
             (&mode, vectors),
@@ -317,7 +312,7 @@ fn an_interval_is_not_replaced_in_part() {
             ..Batch::default()
         };
         let staged = vec![("out".to_owned(), sink.finish()?)];
-        runi_engine::sink::publish(root.path(), &Connectors::default(), staged, &batch, None)
+        runi_io::commit::publish(root.path(), &file_connectors(), staged, &batch, None)
             .map(|(_, journal)| journal.remove())
     };
     load("1").unwrap();

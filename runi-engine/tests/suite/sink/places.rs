@@ -4,15 +4,15 @@ use crate::sink::support::{
     csv, delta, leftovers, open, opened, parquet, publish, read_parquet, rows, schema, spec, sweep,
     write,
 };
-use runi_engine::error::EngineError;
+use runi_io::StorageError;
 use runi_model::ir::WriteMode;
 use std::io::ErrorKind;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use tempfile::tempdir;
 
-fn kind(error: &EngineError) -> Option<ErrorKind> {
+fn kind(error: &StorageError) -> Option<ErrorKind> {
     match error {
-        EngineError::Io { source, .. } => Some(source.kind()),
+        StorageError::Io { source, .. } => Some(source.kind()),
         _ => None,
     }
 }
@@ -157,7 +157,7 @@ fn one_writer_per_output() {
         assert!(
             matches!(
                 opened(root.path(), &parquet(path)),
-                Err(EngineError::Busy { .. })
+                Err(StorageError::Busy { .. })
             ),
             "{path}"
         );
@@ -169,7 +169,7 @@ fn one_writer_per_output() {
     assert!(
         matches!(
             opened(root.path(), &parquet("t.parquet")),
-            Err(EngineError::Busy { .. })
+            Err(StorageError::Busy { .. })
         ),
         "a staged output keeps its lock"
     );
@@ -244,7 +244,7 @@ fn two_workspaces_cannot_write_one_output() {
         let first = opened(one.path(), &location).unwrap();
         assert!(matches!(
             opened(two.path(), &location),
-            Err(EngineError::Busy { .. })
+            Err(StorageError::Busy { .. })
         ));
         drop(first);
         opened(two.path(), &location).unwrap();

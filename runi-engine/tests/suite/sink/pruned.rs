@@ -6,14 +6,15 @@ use arrow::array::{
     ArrayRef, Date32Array, Decimal128Array, Float64Array, Int64Array, RecordBatch, Scalar,
     StringArray, TimestampMicrosecondArray,
 };
-use arrow::compute::{cast, concat_batches, filter_record_batch, kernels::cmp};
+use arrow::compute::kernels::cmp;
+use arrow::compute::{cast, concat_batches, filter_record_batch};
 use arrow::datatypes::{DataType, Field, Schema};
 use proptest::collection::vec;
 use proptest::option::weighted;
 use proptest::prelude::*;
-use runi_engine::connector::Connectors;
-use runi_engine::sink::SinkSpec;
-use runi_engine::source::{Comparator, Comparison, ReadOptions, SourceSpec, contract_schema};
+use runi_connectors::file_connectors;
+use runi_io::sink::SinkSpec;
+use runi_io::source::{Comparator, Comparison, ReadOptions, SourceSpec, contract_schema};
 use runi_model::contract::{Contract, Field as ContractField};
 use runi_model::ir::WriteMode;
 use runi_model::types::{DataType as Type, TimeUnit};
@@ -125,15 +126,10 @@ fn row() -> impl Strategy<Value = Row> {
 fn read(root: &Path, needed: &[Comparison]) -> RecordBatch {
     let (contract, location) = (table(), delta("t"));
     let spec = SourceSpec {
-        name: "rows",
-        location: &location,
-        contract: Some(&contract),
-        root,
-        read_before: None,
         needed,
-        key: None,
+        ..SourceSpec::of("rows", &location, Some(&contract), root)
     };
-    let source = Connectors::default()
+    let source = file_connectors()
         .read(&spec, &ReadOptions::default())
         .unwrap();
     let mut batches = Vec::new();

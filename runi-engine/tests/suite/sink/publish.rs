@@ -1,9 +1,9 @@
 //! Tests that all outputs of a run are published, or none.
 
 use crate::sink::support::{csv, delta, json, leftovers, opened, parquet, publish, rows};
-use runi_engine::connector::Connectors;
-use runi_engine::error::EngineError;
-use runi_engine::sink::{Batch, Staged};
+use runi_connectors::file_connectors;
+use runi_io::StorageError;
+use runi_io::sink::{Batch, Staged};
 use runi_model::ir::Location;
 use std::path::Path;
 use tempfile::tempdir;
@@ -46,9 +46,9 @@ fn outputs_have_the_order_of_the_sinks() {
 fn no_other_run_writes_to_an_output_until_the_run_is_logged() {
     let (root, other) = (tempdir().unwrap(), tempdir().unwrap());
     let outputs = vec![("a".to_owned(), staged(root.path(), &csv("a.csv"), 5))];
-    let (_, journal) = runi_engine::sink::publish(
+    let (_, journal) = runi_io::commit::publish(
         root.path(),
-        &Connectors::default(),
+        &file_connectors(),
         outputs,
         &Batch::default(),
         None,
@@ -57,7 +57,7 @@ fn no_other_run_writes_to_an_output_until_the_run_is_logged() {
     let path = csv(root.path().join("a.csv").to_str().unwrap());
     assert!(matches!(
         opened(other.path(), &path),
-        Err(EngineError::Busy { .. })
+        Err(StorageError::Busy { .. })
     ));
     journal.remove();
     opened(other.path(), &path).unwrap();

@@ -5,17 +5,20 @@ use crate::sink::support::{
     arrow, csv, delta, json, leftovers, open, opened, parquet, publish, rows, schema, spec, sweep,
 };
 use crate::sink::tables::active_files;
-use runi_engine::connector::{Connector, Connectors, Local, Sink};
-use runi_engine::error::EngineError;
-use runi_engine::record::RunLog;
-use runi_engine::sink::{Batch, Ending, Recovered, Running, SinkSpec, Staged, SweepReport};
-use runi_engine::source::{OpenSource, ReadOptions, SourceSpec};
+use runi_connectors::file_connectors;
+use runi_io::StorageError;
+use runi_io::commit::{Recovered, Running, SweepReport};
+use runi_io::run_log::RunLog;
+use runi_io::sink::{
+    Batch, DynSink, Ending, PreparedCommit, Sink, SinkSpec, Staged, TransactionalSink,
+};
 use runi_model::ir::{Location, WriteMode};
 use runi_model::record::{RunRecord, RunStatus};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use tempfile::{TempDir, tempdir};
 
 const ROOT: &str = "RUNI_TEST_PUBLISH_ROOT";
@@ -82,37 +85,32 @@ fn killed() -> ! {
 
 /// The local disk. The process dies after some steps of a publish.
 #[derive(Debug)]
-struct Deadly(AtomicUsize);
+struct Deadly(Arc<AtomicUsize>, Arc<DynSink>);
 
 impl Deadly {
-    fn step(&self) {
-        if self.0.fetch_sub(1, Relaxed) == 1 {
+    fn die_if_due(&self) {
+        if self.0.load(Relaxed) == 1 {
             killed();
         }
     }
 }
 
-impl Connector for Deadly {
-    fn read(
-        &self,
-        spec: &SourceSpec<'_>,
-        options: &ReadOptions,
-    ) -> Result<OpenSource, EngineError> {
-        Local.read(spec, options)
+impl TransactionalSink for Deadly {
+    type Prepared = PreparedCommit;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+        self.1.begin(spec)
     }
 
-    fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-        Local.write(spec)
-    }
-
-    fn publish(&self, plans: &[&serde_json::Value]) -> Vec<Result<Ending, EngineError>> {
-        self.step();
-        let publish = |plan| {
-            let ending = Local.publish(&[plan]).remove(0);
-            self.step();
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+        let commit = |plan| {
+            self.die_if_due();
+            let ending = self.1.commit(vec![plan]).remove(0);
+            self.0.fetch_sub(1, Relaxed);
+            self.die_if_due();
             ending
         };
-        plans.iter().map(|plan| publish(*plan)).collect()
+        prepared.into_iter().map(commit).collect()
     }
 }
 
@@ -129,12 +127,14 @@ fn child_dies_while_it_publishes() {
         sink.write(&rows(200, 210)).unwrap();
         staged.insert(0, sink.finish().unwrap());
     }
-    let connectors = Connectors::default().with("", Arc::new(Deadly(AtomicUsize::new(step))));
+    let steps_left = Arc::new(AtomicUsize::new(step));
+    let connectors =
+        file_connectors().map_sinks(|sink| Arc::new(Deadly(Arc::clone(&steps_left), sink)));
     let outputs = staged
         .into_iter()
         .map(|staged| ("out".to_owned(), staged))
         .collect();
-    let published = runi_engine::sink::publish(
+    let published = runi_io::commit::publish(
         Path::new(&root),
         &connectors,
         outputs,
@@ -264,8 +264,8 @@ fn tidy(root: &Path) {
     );
 }
 
-fn recover(root: &Path) -> Result<Recovered, EngineError> {
-    runi_engine::sink::recover(root, &Connectors::default())
+fn recover(root: &Path) -> Result<Recovered, StorageError> {
+    runi_io::commit::recover(root, &file_connectors())
 }
 
 /// The report after run 2 has been completed.
@@ -334,7 +334,7 @@ fn several_processes_can_recover_at_the_same_time() {
             .map(|_| {
                 scope.spawn(|| match opened(root.path(), &arrow("out/d.arrow")) {
                     Ok(_) => assert_eq!(runs(root.path()), [2; 6]),
-                    Err(error) => assert!(matches!(error, EngineError::Busy { .. }), "{error}"),
+                    Err(error) => assert!(matches!(error, StorageError::Busy { .. }), "{error}"),
                 })
             })
             .collect();
@@ -498,7 +498,7 @@ fn only_a_sealed_journal_can_write_outside_of_the_workspace() {
             );
             assert!(matches!(
                 opened(root.path(), &csv("out/a.csv")),
-                Err(EngineError::Untrusted { .. })
+                Err(StorageError::Untrusted { .. })
             ));
         }
         assert_eq!(

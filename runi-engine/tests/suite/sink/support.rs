@@ -7,10 +7,12 @@ use arrow::array::{
 use arrow::compute::concat_batches;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
-use runi_engine::connector::{Connectors, Sink};
-use runi_engine::error::EngineError;
-use runi_engine::sink::{Batch, Outcome, Published, SinkSpec, Staged, SweepReport};
+use runi_connectors::file_connectors;
+use runi_io::StorageError;
+use runi_io::commit::{Outcome, SweepReport};
+use runi_io::sink::{Batch, Published, Sink, SinkSpec, Staged};
 use runi_model::ir::{Csv, Format, Location, WriteMode};
+use runi_sql::DataFusionSinkQueries;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -108,14 +110,15 @@ pub(crate) fn spec<'a>(root: &'a Path, location: &'a Location, schema: SchemaRef
         key: None,
         interrupt: Arc::default(),
         claims: Default::default(),
+        query_engine: Some(Arc::new(DataFusionSinkQueries)),
     }
 }
 
-pub(crate) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, EngineError> {
-    Connectors::default().write(spec)
+pub(crate) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+    file_connectors().write(spec)
 }
 
-pub(crate) fn opened(root: &Path, location: &Location) -> Result<Box<dyn Sink>, EngineError> {
+pub(crate) fn opened(root: &Path, location: &Location) -> Result<Box<dyn Sink>, StorageError> {
     open(&spec(root, location, schema()))
 }
 
@@ -132,24 +135,19 @@ pub(crate) fn write(spec: &SinkSpec<'_>, batches: &[RecordBatch]) -> Published {
 }
 
 /// Publishes the outputs of a run that has no run log.
-pub(crate) fn publish(root: &Path, staged: Vec<Staged>) -> Result<Outcome, EngineError> {
+pub(crate) fn publish(root: &Path, staged: Vec<Staged>) -> Result<Outcome, StorageError> {
     let outputs = staged
         .into_iter()
         .map(|staged| ("out".to_owned(), staged))
         .collect();
-    let (outcome, journal) = runi_engine::sink::publish(
-        root,
-        &Connectors::default(),
-        outputs,
-        &Batch::default(),
-        None,
-    )?;
+    let (outcome, journal) =
+        runi_io::commit::publish(root, &file_connectors(), outputs, &Batch::default(), None)?;
     journal.remove();
     Ok(outcome)
 }
 
 pub(crate) fn sweep(root: &Path) -> SweepReport {
-    runi_engine::sink::sweep(root, &Connectors::default()).unwrap()
+    runi_io::commit::sweep(root, &file_connectors()).unwrap()
 }
 
 pub(crate) fn read_parquet(path: &Path) -> RecordBatch {

@@ -2,8 +2,8 @@
 
 use super::{contract, csv_at, field, read, required, some, tiny, try_read};
 use proptest::prelude::*;
-use runi_engine::connector::Connectors;
-use runi_engine::source::{ReadOptions, SourceSpec};
+use runi_connectors::file_connectors;
+use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::contract::{OnFail, Renamed};
 use runi_model::ir::{Compression, Csv, Format, Location};
 use runi_model::scalar::Date;
@@ -690,17 +690,9 @@ fn a_file_that_changes_while_it_is_read_is_an_error() {
         field("b", DataType::String),
     ]);
     let location = csv_at("x.csv");
-    let spec = SourceSpec {
-        name: "rows",
-        location: &location,
-        contract: Some(&row),
-        root: home.path(),
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
+    let spec = SourceSpec::of("rows", &location, Some(&row), home.path());
     for replace in [false, true] {
-        let reader = Connectors::default()
+        let reader = file_connectors()
             .read(&spec, &ReadOptions::default())
             .unwrap()
             .reader;

@@ -1,8 +1,8 @@
 //! A Parquet source rejects the data files of a Delta table, on disk and in an object store.
 
 use super::try_read;
-use runi_engine::connector::{StoreSettings, configure_stores};
-use runi_engine::source::ReadOptions;
+use runi_connectors::object::{StoreSettings, configure_stores};
+use runi_io::source::ReadOptions;
 use runi_model::ir::{Format, Location};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;

@@ -2,7 +2,7 @@
 
 use super::{contract, field, json_at, read, required, some, tiny, try_read};
 use proptest::prelude::*;
-use runi_engine::source::ReadOptions;
+use runi_io::source::ReadOptions;
 use runi_model::contract::{OnFail, Renamed};
 use runi_model::types::{DataType, TimeUnit};
 use serde_json::{Value, json};

@@ -2,9 +2,9 @@
 
 use arrow::array::{Array, RecordBatch};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
-use runi_engine::connector::Connectors;
-use runi_engine::rows::Malformed;
-use runi_engine::source::{Decoded, InputFile, ReadOptions, SourceSpec};
+use runi_connectors::file_connectors;
+use runi_io::rows::Malformed;
+use runi_io::source::{Decoded, InputFile, ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, Field};
 use runi_model::ir::{Csv, Format, Location};
 use runi_model::types::DataType;
@@ -75,16 +75,8 @@ pub(crate) fn try_read(
     contract: Option<&Contract>,
     options: ReadOptions,
 ) -> Result<Everything, String> {
-    let spec = SourceSpec {
-        name: "rows",
-        location,
-        contract,
-        root,
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
-    let source = Connectors::default()
+    let spec = SourceSpec::of("rows", location, contract, root);
+    let source = file_connectors()
         .read(&spec, &options)
         .map_err(|e| e.to_string())?;
     let schema = source.schema;

@@ -11,9 +11,9 @@ use arrow::ipc::CompressionType;
 use arrow::ipc::writer::{FileWriter, IpcWriteOptions, StreamWriter};
 use parquet::arrow::ArrowWriter;
 use parquet::file::properties::WriterProperties;
-use runi_engine::connector::Connectors;
-use runi_engine::error::Blame;
-use runi_engine::source::{ReadOptions, SourceSpec};
+use runi_connectors::file_connectors;
+use runi_io::Blame;
+use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::contract::OnFail;
 use runi_model::ir::{Format, Location};
 use runi_model::types::{DataType, TimeUnit};
@@ -116,16 +116,8 @@ fn several_workers_can_read_a_row_group() {
     let home = tempfile::tempdir().unwrap();
     write_parquet(&home.path().join("x.parquet"), &trades(100), 40);
     let (location, contract) = (Location::new("x.parquet", Format::parquet()), row());
-    let spec = SourceSpec {
-        name: "rows",
-        location: &location,
-        contract: Some(&contract),
-        root: home.path(),
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
-    let reader = Connectors::default().read(&spec, &tiny(1)).unwrap().reader;
+    let spec = SourceSpec::of("rows", &location, Some(&contract), home.path());
+    let reader = file_connectors().read(&spec, &tiny(1)).unwrap().reader;
     let mut pieces = Vec::new();
     while let Some(piece) = reader.next().unwrap() {
         pieces.push(piece);
@@ -415,16 +407,8 @@ fn a_file_that_changes_during_the_run_is_an_error() {
     write_parquet(&path, &trades(25), 10);
     let location = Location::new("x.parquet", Format::parquet());
     let row = row();
-    let spec = SourceSpec {
-        name: "rows",
-        location: &location,
-        contract: Some(&row),
-        root: home.path(),
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
-    let reader = Connectors::default()
+    let spec = SourceSpec::of("rows", &location, Some(&row), home.path());
+    let reader = file_connectors()
         .read(&spec, &ReadOptions::default())
         .unwrap()
         .reader;
@@ -457,18 +441,10 @@ fn duplicate_columns_are_rejected() {
 }
 
 /// Reads a whole file that may be damaged, and returns the error.
-fn damage_of(home: &Path, location: &Location) -> Option<runi_engine::error::EngineError> {
-    let spec = SourceSpec {
-        name: "rows",
-        location,
-        contract: None,
-        root: home,
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
-    let read = || -> Result<(), runi_engine::error::EngineError> {
-        let reader = Connectors::default()
+fn damage_of(home: &Path, location: &Location) -> Option<runi_io::StorageError> {
+    let spec = SourceSpec::of("rows", location, None, home);
+    let read = || -> Result<(), runi_io::StorageError> {
+        let reader = file_connectors()
             .read(&spec, &ReadOptions::default())?
             .reader;
         while let Some(mut piece) = reader.next()? {

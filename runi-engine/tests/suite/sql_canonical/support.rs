@@ -6,11 +6,11 @@ use arrow::array::{
 };
 use arrow::datatypes::SchemaRef;
 use proptest::prelude::*;
-use runi_engine::sql::types::to_arrow_schema;
-use runi_engine::sql::{DataFusionEngine, RunClock};
+use runi_io::types::to_arrow_schema;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
+use runi_sql::{DataFusionEngine, RunClock};
 use std::sync::Arc;
 
 pub(crate) fn engine() -> &'static DataFusionEngine {

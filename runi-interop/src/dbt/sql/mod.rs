@@ -15,9 +15,9 @@ pub(super) use types::data_type;
 
 use super::Dialect;
 use super::jinja::RELATIONS;
-use runi_engine::sql::DataFusionEngine;
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::{SqlEngine, SqlError, SqlErrorKind};
+use runi_sql::DataFusionEngine;
 use sqlparser::ast::Statement;
 use sqlparser::dialect::{BigQueryDialect, DuckDbDialect, PostgreSqlDialect, SnowflakeDialect};
 use sqlparser::parser::{Parser, ParserError};

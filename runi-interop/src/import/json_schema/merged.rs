@@ -2,6 +2,7 @@
 
 use super::files::{SchemaFiles, SchemaRef};
 use crate::document::{DocumentNode, DocumentReader, DocumentValue};
+use runi_model::ir::Node;
 use std::collections::{BTreeSet, HashSet};
 
 /// Keywords that do not restrict values, or that are resolved before all others.

@@ -4,9 +4,10 @@ use super::value::NULL_WORDS;
 use crate::error::ImportError;
 use crate::import::Format;
 use ::arrow::array::AsArray;
-use runi_engine::connector::Connectors;
-use runi_engine::source::shapes::{detect_text, notation};
-use runi_engine::source::{ReadOptions, SourceSpec, detect_sheet};
+use runi_connectors::file_connectors;
+use runi_formats::shapes::{detect_text, notation};
+use runi_formats::sheet::detect_sheet;
+use runi_io::source::{ReadOptions, SourceSpec};
 use runi_model::diagnostics::quoted_list;
 use runi_model::ir::{self, CellRange, Csv, DateOrder, Location, Notation};
 use std::path::Path;
@@ -180,17 +181,9 @@ impl DetectedFormat {
 /// The cells of each column in the first batch of rows, without those that may mean null.
 fn first_texts(location: &Location, path: &Path) -> Result<Vec<Vec<String>>, ImportError> {
     let root = path.parent().unwrap_or(path);
-    let spec = SourceSpec {
-        name: "sample",
-        location,
-        contract: None,
-        root,
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
+    let spec = SourceSpec::of("sample", location, None, root);
 
-    let source = Connectors::default().read(&spec, &ReadOptions::default())?;
+    let source = file_connectors().read(&spec, &ReadOptions::default())?;
     let Some(decoded) = source
         .reader
         .next()?

@@ -4,8 +4,8 @@ use super::shape::JsonShape;
 use super::{SampleStatistics, SampledColumn, limit_memory};
 use crate::error::ImportError;
 use crate::import::MAX_FIELDS;
-use runi_engine::error::EngineError;
-use runi_engine::source::converted;
+use runi_formats::text::converted;
+use runi_io::StorageError;
 use runi_model::ir::Shape as FileShape;
 use runi_model::types::DataType;
 use serde_json::Value;
@@ -119,7 +119,7 @@ pub(super) fn read(
 
 /// Errors in compressed data belong to the file, all others to the system.
 fn read_error(path: &Path, error: std::io::Error) -> ImportError {
-    let error = match error.downcast::<EngineError>() {
+    let error = match error.downcast::<StorageError>() {
         Ok(error) => return error.into(),
         Err(error) => error,
     };
@@ -127,7 +127,7 @@ fn read_error(path: &Path, error: std::io::Error) -> ImportError {
         std::io::ErrorKind::InvalidData => {
             ImportError::unreadable(FORMAT, format!("the file {error}"), None)
         }
-        _ => EngineError::io("read", path)(error).into(),
+        _ => StorageError::io("read", path)(error).into(),
     }
 }
 

@@ -19,10 +19,10 @@ use ::arrow::array::{Array, ArrayRef, AsArray};
 use ::arrow::util::display::{ArrayFormatter, FormatOptions};
 use detect::{CellNormalizer, DetectedFormat};
 use profile::ValueProfile;
-use runi_engine::connector::Connectors;
-use runi_engine::error::EngineError;
-use runi_engine::source::{Decoded, ReadOptions, SourceSpec};
-use runi_engine::sql::types::from_arrow;
+use runi_connectors::file_connectors;
+use runi_io::StorageError;
+use runi_io::source::{Decoded, ReadOptions, SourceSpec};
+use runi_io::types::from_arrow;
 use runi_model::contract::{Contract, DriftPolicy, Field, OnFail};
 use runi_model::ir::Notation;
 use runi_model::types::DataType;
@@ -69,7 +69,9 @@ pub(super) fn import(format: Format, input: &Input<'_>) -> Result<Imported, Impo
     };
 
     let limit = input.options.rows.unwrap_or(u64::MAX);
-    let full = path.canonicalize().map_err(EngineError::io("read", path))?;
+    let full = path
+        .canonicalize()
+        .map_err(StorageError::io("read", path))?;
     let detected = detect::detect(format, &full, input.options.sheet.as_deref())?;
     let mut sample = match format {
         Format::Json => json::read(path, &detected.location.shape, limit)?,
@@ -117,16 +119,8 @@ fn read_with_engine(
 
     let contract = sample.declared.as_ref().map(without_rules);
     let root = full.parent().unwrap_or(full);
-    let spec = SourceSpec {
-        name: "sample",
-        location,
-        contract: contract.as_ref(),
-        root,
-        read_before: None,
-        needed: &[],
-        key: None,
-    };
-    let source = Connectors::default().read(&spec, &ReadOptions::default())?;
+    let spec = SourceSpec::of("sample", location, contract.as_ref(), root);
+    let source = file_connectors().read(&spec, &ReadOptions::default())?;
     if source.schema.fields().len() > MAX_FIELDS {
         return Err(ImportError::too_large(
             format.name(),
@@ -260,7 +254,7 @@ fn add_values(
 
     let options = FormatOptions::default();
     let values = ArrayFormatter::try_new(array.as_ref(), &options)
-        .map_err(EngineError::engine("reading a sample"))?;
+        .map_err(StorageError::engine("reading a sample"))?;
     let mut text = String::new();
     for row in 0..array.len() {
         if array.is_valid(row) {

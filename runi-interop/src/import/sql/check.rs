@@ -51,7 +51,7 @@ pub(super) fn add_check(
 
     let sql = expr.to_string();
     let title = title.unwrap_or_else(|| sql.clone());
-    let engine = runi_engine::sql::DataFusionEngine::shared();
+    let engine = runi_sql::DataFusionEngine::shared();
     match engine.expr(&sql, &contract.schema(), &Bindings::default()) {
         Ok(typed) if matches!(typed.ty, DataType::Boolean | DataType::Null) => {
             contract.rules.push(Rule {

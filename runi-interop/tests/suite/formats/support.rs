@@ -13,7 +13,7 @@ use runi_model::types::{DataType, TimeUnit};
 use serde_json::Value;
 
 pub(crate) fn engine() -> std::sync::Arc<dyn runi_model::sql::SqlEngine> {
-    runi_engine::sql::DataFusionEngine::shared().clone()
+    runi_sql::DataFusionEngine::shared().clone()
 }
 
 /// The text of a contract file.

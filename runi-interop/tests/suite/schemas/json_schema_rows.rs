@@ -2,6 +2,7 @@
 
 use crate::contracts;
 use crate::schemas::support::{engine, export};
+use runi_connectors::file_connectors;
 use runi_engine::run::{RunOptions, run};
 use runi_interop::export::Format;
 use runi_lang::workspace::Workspace;
@@ -164,7 +165,10 @@ fn engine_and_validator_agree_row_by_row() {
     let report = workspace.check(engine).unwrap();
     assert!(!report.has_errors(), "{:#?}", report.diagnostics);
     let pipelines = workspace.pipelines(engine().as_ref(), &[]).unwrap();
-    let outcome = run(&pipelines[0], &RunOptions::new(dir.path()));
+    let outcome = run(
+        &pipelines[0],
+        &RunOptions::new(dir.path(), file_connectors()),
+    );
     assert!(outcome.error.is_none(), "{:?}", outcome.error);
     let valid = std::fs::read_to_string(dir.path().join("out/valid.jsonl")).unwrap();
     let number = |row: &Value| row["n"].as_u64().unwrap();

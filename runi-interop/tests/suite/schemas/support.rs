@@ -1,7 +1,6 @@
 //! Random contracts, and helpers for imports and exports.
 
 use proptest::prelude::*;
-use runi_engine::sql::DataFusionEngine;
 use runi_interop::export::{self, ExportedContracts};
 use runi_interop::import::{self, Input};
 use runi_interop::{ImportError, Imported};
@@ -16,6 +15,7 @@ use runi_model::diagnostic::Severity;
 use runi_model::scalar::{Date, Duration, Version};
 use runi_model::sql::SqlEngine;
 use runi_model::types::{DataType, TimeUnit};
+use runi_sql::DataFusionEngine;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -2,7 +2,9 @@
 
 use crate::docs::support::{Fence, Findings, Section, check_fences, codes, sections};
 use crate::support::{engine, repository_path, shown};
-use runi_engine::run::{RunOptions, SecretOrigin, run};
+use runi_connectors::file_connectors;
+use runi_engine::run::{RunOptions, run};
+use runi_io::secret::SecretOrigin;
 use runi_lang::syntax::{FileKind, fmt, parse};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostic::Severity;
@@ -144,7 +146,7 @@ fn valid_examples_run() {
             .into_iter()
             .filter(|pipeline| !needs_database(pipeline));
         for pipeline in pipelines {
-            let mut options = RunOptions::new(dir.path());
+            let mut options = RunOptions::new(dir.path(), file_connectors());
             options.workers = Some(1);
             options.secrets = pipeline
                 .secrets()

@@ -4,11 +4,11 @@
 
 pub(crate) mod contracts;
 
-use runi_engine::sql::DataFusionEngine;
 use runi_lang::workspace::{MemoryTree, Report, Workspace};
 use runi_model::diagnostic::Place;
 use runi_model::diagnostic::render::concise;
 use runi_model::sql::SqlEngine;
+use runi_sql::DataFusionEngine;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

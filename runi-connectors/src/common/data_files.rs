@@ -1,0 +1,334 @@
+//! Writes rows to staged files, one for each partition.
+//!
+//! Only a few partitions are open at a time, so that their number does not decide how much memory and how many file handles a run needs. The
+//! rows of all others wait in a few files, which are then divided in the same way.
+
+use super::partition::{Partition, partitions};
+use super::staging::Staging;
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchReader, UInt32Array};
+use arrow::compute::take_arrays;
+use arrow::datatypes::FieldRef;
+use arrow::ipc::reader::FileReader;
+use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use runi_formats::Encoding;
+use runi_formats::encode::columns::conform;
+use runi_formats::encode::{EncodeError, Encoded, Encoder, Output};
+use runi_io::secret::FileKey;
+use runi_io::{StorageError, temp};
+use runi_model::ir::Format;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+
+/// The number of partitions that are written at the same time. Each of them has a part of its rows in memory.
+const AT_ONCE: usize = 16;
+
+/// The number of files for the rows of further partitions. With one file, the rows of 5,000 partitions would be written 150 times on
+/// average. With these, they wait 3 times.
+const WAITING: u64 = 8;
+
+/// The maximum length of a directory's name on most file systems, in bytes.
+const MAX_NAME: usize = 255;
+
+/// New files that no reader sees yet.
+pub(crate) struct DataFiles {
+    sink: String,
+    /// The table or the directory, for errors.
+    path: PathBuf,
+    fields: Vec<FieldRef>,
+    encoding: Encoding,
+    /// The positions of the columns whose values choose the partition.
+    partitioned_by: Vec<usize>,
+    open: BTreeMap<Partition, OpenFile>,
+    /// The rows of further partitions, by a hash of the partition. They are written when the others are complete.
+    waiting: BTreeMap<u64, OpenFile>,
+    /// How many files with waiting rows were read. It is a part of the hash, so that each of them is divided in another way.
+    round: u64,
+}
+
+struct OpenFile {
+    encoder: Box<dyn Encoder>,
+    staged: PathBuf,
+    rows: u64,
+}
+
+/// A complete file.
+#[derive(Debug)]
+pub(crate) struct WrittenFile {
+    pub(crate) partition: Partition,
+    pub(crate) staged: PathBuf,
+    pub(crate) rows: u64,
+    pub(crate) bytes: u64,
+    pub(crate) digest: String,
+}
+
+impl fmt::Debug for DataFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DataFiles")
+            .field("sink", &self.sink)
+            .field("path", &self.path)
+            .finish_non_exhaustive()
+    }
+}
+
+impl OpenFile {
+    /// Adds the rows at these positions, which must not repeat. `None` stands for all rows.
+    fn write(
+        &mut self,
+        columns: &[ArrayRef],
+        rows: usize,
+        members: Option<Vec<u32>>,
+    ) -> Result<(), EncodeError> {
+        let (rows, columns) = match members.filter(|members| members.len() < rows) {
+            Some(members) => (
+                members.len(),
+                take_arrays(columns, &UInt32Array::from(members), None)?,
+            ),
+            None => (rows, columns.to_vec()),
+        };
+        self.rows += rows as u64;
+        self.encoder.write(columns, rows)
+    }
+}
+
+impl DataFiles {
+    /// `fields` are all columns of the sink, and those in `partitioned_by` are not written to the files.
+    pub(crate) fn new(
+        sink: &str,
+        path: &Path,
+        fields: Vec<FieldRef>,
+        partitioned_by: &[String],
+        encoding: Encoding,
+    ) -> Self {
+        let position = |name: &String| fields.iter().position(|field| field.name() == name);
+        Self {
+            sink: sink.to_owned(),
+            path: path.to_owned(),
+            partitioned_by: partitioned_by.iter().filter_map(position).collect(),
+            fields,
+            encoding,
+            open: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            round: 0,
+        }
+    }
+
+    pub(crate) fn write(
+        &mut self,
+        batch: &RecordBatch,
+        staging: &mut Staging,
+    ) -> Result<(), StorageError> {
+        let rows = batch.num_rows();
+        if rows == 0 {
+            return Ok(());
+        }
+        // With views, the few rows of a small partition would keep the texts of all rows in memory.
+        let views = self.partitioned_by.is_empty() && self.is_parquet();
+        let columns = conform(&self.fields, batch, views).map_err(|error| self.failed(error))?;
+        let stored = self.without_partition(&columns);
+        let mut later: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
+        for (partition, members) in partitions(&self.fields, &columns, &self.partitioned_by)
+            .map_err(|error| self.failed(error.into()))?
+        {
+            if self.open.len() < AT_ONCE && !self.open.contains_key(&partition) {
+                self.check_name(&partition)?;
+                let file = self.create(
+                    &self.encoding,
+                    &self.without_partition(&self.fields),
+                    staging,
+                )?;
+                self.open.insert(partition.clone(), file);
+            }
+            match self.open.get_mut(&partition) {
+                Some(file) => file
+                    .write(&stored, rows, members)
+                    .map_err(|error| error.at(&self.sink, &self.path))?,
+                None => later
+                    .entry(self.hash(&partition))
+                    .or_default()
+                    .extend(members.into_iter().flatten()),
+            }
+        }
+        for (hash, members) in later {
+            let mut file = match self.waiting.remove(&hash) {
+                Some(file) => file,
+                None => self.create(&self.waiting_encoding(), &self.fields, staging)?,
+            };
+            file.write(&columns, rows, Some(members))
+                .map_err(|error| self.failed(error))?;
+            self.waiting.insert(hash, file);
+        }
+        Ok(())
+    }
+
+    /// Completes the files and syncs them to the disk. They are sorted by partition, so that the batches do not decide their order.
+    pub(crate) fn finish(
+        mut self,
+        staging: &mut Staging,
+    ) -> Result<Vec<WrittenFile>, StorageError> {
+        let (mut files, mut unread) = (Vec::new(), Vec::new());
+        loop {
+            let (open, waiting) = (
+                std::mem::take(&mut self.open),
+                std::mem::take(&mut self.waiting),
+            );
+            files.extend(self.complete(open)?);
+            let waiting = self.complete(
+                waiting
+                    .into_values()
+                    .map(|file| (Partition::default(), file)),
+            )?;
+            unread.extend(waiting.into_iter().map(|file| file.staged));
+            let Some(next) = unread.pop() else { break };
+            self.round += 1;
+            for batch in self
+                .read_waiting(&next)
+                .map_err(|error| self.failed(error))?
+            {
+                let batch = batch.map_err(|error| self.failed(error.into()))?;
+                self.write(&batch, staging)?;
+            }
+            temp::remove(&next)?;
+        }
+        files.sort_by(|a, b| a.partition.cmp(&b.partition));
+        Ok(files)
+    }
+
+    /// Writes a file that has all columns, but no rows.
+    pub(crate) fn empty_file(
+        &self,
+        staging: &mut Staging,
+    ) -> Result<Vec<WrittenFile>, StorageError> {
+        self.complete([(
+            Partition::default(),
+            self.create(&self.encoding, &self.fields, staging)?,
+        )])
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Completes several files at once, because most of the time is needed to wait for the disk.
+    fn complete(
+        &self,
+        open: impl IntoIterator<Item = (Partition, OpenFile)>,
+    ) -> Result<Vec<WrittenFile>, StorageError> {
+        let complete = |partition,
+                        OpenFile {
+                            encoder,
+                            staged,
+                            rows,
+                        }| {
+            let Encoded { bytes, digest } = encoder.finish()?;
+            Ok(WrittenFile {
+                partition,
+                staged,
+                rows,
+                bytes,
+                digest,
+            })
+        };
+        std::thread::scope(|scope| {
+            let start = |(partition, file)| {
+                std::thread::Builder::new().spawn_scoped(scope, move || complete(partition, file))
+            };
+            let threads = open.into_iter().map(start).collect::<Result<Vec<_>, _>>();
+            let mut files = Vec::new();
+            for thread in threads.map_err(StorageError::engine("cannot start a writer"))? {
+                let file = thread.join().map_err(|_| {
+                    StorageError::bug("cannot write a partition", "the writer panicked")
+                })?;
+                files.push(file.map_err(|error: EncodeError| self.failed(error))?);
+            }
+            Ok(files)
+        })
+    }
+
+    fn check_name(&self, partition: &Partition) -> Result<(), StorageError> {
+        let directories = partition.directory();
+        let Some(directory) = directories
+            .split('/')
+            .find(|directory| directory.len() > MAX_NAME)
+        else {
+            return Ok(());
+        };
+        // The value may be sensitive.
+        let column = directory.split('=').next().unwrap_or_default();
+        let why = format!(
+            "a partition would be the directory `{column}=…`, whose name is too long; use a column with shorter values"
+        );
+        Err(StorageError::sink(&self.sink, why))
+    }
+
+    fn create(
+        &self,
+        encoding: &Encoding,
+        fields: &[FieldRef],
+        staging: &mut Staging,
+    ) -> Result<OpenFile, StorageError> {
+        let (staged, file) = staging.create()?;
+        let encoder = encoding
+            .encoder(fields, Output::new(file))
+            .map_err(|error| self.failed(error))?;
+        Ok(OpenFile {
+            encoder,
+            staged,
+            rows: 0,
+        })
+    }
+
+    fn without_partition<T: Clone>(&self, columns: &[T]) -> Vec<T> {
+        columns
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| !self.partitioned_by.contains(at))
+            .map(|(_, column)| column.clone())
+            .collect()
+    }
+
+    fn hash(&self, partition: &Partition) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.round, partition).hash(&mut hasher);
+        hasher.finish() % WAITING
+    }
+
+    fn is_parquet(&self) -> bool {
+        matches!(self.encoding.location.format, Format::Parquet { .. })
+    }
+
+    /// Rows of an encrypted sink are also encrypted while they wait. Those of other formats can have types that Parquet lacks.
+    fn waiting_encoding(&self) -> Encoding {
+        if self.is_parquet() {
+            self.encoding.clone()
+        } else {
+            Encoding::plain(Format::Arrow)
+        }
+    }
+
+    fn read_waiting(&self, path: &Path) -> Result<Box<dyn RecordBatchReader>, EncodeError> {
+        let file = File::open(path)?;
+        if !self.is_parquet() {
+            return Ok(Box::new(FileReader::try_new_buffered(file, None)?));
+        }
+        let options = match self
+            .encoding
+            .key
+            .as_ref()
+            .map(FileKey::decryption)
+            .transpose()?
+        {
+            Some(key) => ArrowReaderOptions::new().with_file_decryption_properties(key),
+            None => ArrowReaderOptions::new(),
+        };
+        Ok(Box::new(
+            ParquetRecordBatchReaderBuilder::try_new_with_options(file, options)?.build()?,
+        ))
+    }
+
+    fn failed(&self, error: EncodeError) -> StorageError {
+        error.at(&self.sink, &self.path)
+    }
+}

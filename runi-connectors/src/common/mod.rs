@@ -1,0 +1,11 @@
+//! Building blocks that several connectors use.
+
+pub(crate) mod connections;
+pub(crate) mod data_files;
+pub(crate) mod new_keys;
+pub(crate) mod partition;
+pub(crate) mod partitioned;
+pub(crate) mod staged;
+pub(crate) mod staging;
+pub(crate) mod tls;
+pub(crate) mod versions;

@@ -1,0 +1,233 @@
+//! The keys of the rows that a sink writes, for targets that replace rows with the same key.
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::FieldRef;
+use runi_io::StorageError;
+use runi_io::batches::without_nulls;
+use runi_io::keys::{Identities, PARTITIONS, Partitions, ranks};
+use runi_io::sink::SinkSpec;
+use runi_model::contract::Duplicates;
+use runi_model::ir::WriteMode;
+use rustc_hash::FxHashMap;
+use std::fmt;
+use std::path::Path;
+
+/// The maximum memory of the collected keys in bytes. Further ones are written to disk.
+const BUDGET: usize = 48 << 20;
+
+/// The number of keys that are searched at the same time, which need about 128 MiB.
+const AT_ONCE: usize = 4 << 20;
+
+/// Keys, each with the rank of its new row. They are hashes already, so a simple hasher is enough.
+pub(crate) type KeySet = FxHashMap<u128, u64>;
+
+/// Keys that are searched in a table. Most rows have none of them, and a filter with one bit for each key says so faster than the map.
+#[derive(Debug)]
+pub(crate) struct WantedKeys {
+    keys: KeySet,
+    /// Its length is a power of 2.
+    filter: Vec<u64>,
+}
+
+/// A row that has one of the wanted keys.
+pub(crate) struct Match {
+    pub(crate) row: usize,
+    pub(crate) key: u128,
+    /// Whether its rank is greater than that of the new row.
+    pub(crate) is_newer: bool,
+}
+
+impl WantedKeys {
+    pub(crate) fn new(keys: KeySet) -> Self {
+        // With at least 32 bits for each key, at most 3 % of the other rows pass the filter.
+        let mut filter = vec![0; (keys.len() / 2).next_power_of_two()];
+        for key in keys.keys() {
+            let (word, bit) = Self::place(*key, filter.len());
+            filter
+                .get_mut(word)
+                .into_iter()
+                .for_each(|word| *word |= bit);
+        }
+        Self { keys, filter }
+    }
+
+    fn place(key: u128, words: usize) -> (usize, u64) {
+        ((key >> 14) as usize & (words - 1), 1 << ((key >> 8) & 63))
+    }
+
+    fn rank(&self, key: u128) -> Option<u64> {
+        let (word, bit) = Self::place(key, self.filter.len());
+        self.filter.get(word).filter(|word| *word & bit != 0)?;
+        self.keys.get(&key).copied()
+    }
+}
+
+pub(crate) struct NewKeys {
+    columns: Vec<usize>,
+    names: Vec<String>,
+    fields: Vec<FieldRef>,
+    /// The column that decides whether a new row replaces one with the same key. It is the last of `fields`.
+    order: Option<usize>,
+    identities: Identities,
+    partitions: Partitions,
+    /// The first partition whose keys were not returned yet.
+    next: usize,
+}
+
+impl fmt::Debug for NewKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NewKeys")
+            .field("names", &self.names)
+            .finish_non_exhaustive()
+    }
+}
+
+impl NewKeys {
+    /// `None` if the sink does not replace single rows. `fields` are the columns of the target, and `dir` is for temporary files.
+    pub(crate) fn new(
+        spec: &SinkSpec<'_>,
+        fields: &[FieldRef],
+        dir: &Path,
+    ) -> Result<Option<Self>, StorageError> {
+        let by = spec.mode.key();
+        if by.is_empty() {
+            return Ok(None);
+        }
+        let position = |name: &String| {
+            let missing = || {
+                StorageError::sink(
+                    spec.name,
+                    format!("the key `{name}` is not a column of the sink"),
+                )
+            };
+            fields
+                .iter()
+                .position(|field| field.name() == name)
+                .ok_or_else(missing)
+        };
+        let columns = by.iter().map(position).collect::<Result<Vec<_>, _>>()?;
+        let order = if let WriteMode::Replace {
+            order: Some(order), ..
+        } = spec.mode
+        {
+            Some(position(order)?)
+        } else {
+            None
+        };
+        let types = columns
+            .iter()
+            .filter_map(|at| fields.get(*at))
+            .map(|field| field.data_type().clone())
+            .collect();
+        let fields = columns
+            .iter()
+            .chain(&order)
+            .filter_map(|at| fields.get(*at))
+            .cloned()
+            .collect();
+        let (identities, partitions) = (
+            Identities::new(types)?,
+            Partitions::new(usize::from(order.is_some()), BUDGET, dir),
+        );
+        Ok(Some(Self {
+            columns,
+            names: by.to_vec(),
+            fields,
+            order,
+            identities,
+            partitions,
+            next: 0,
+        }))
+    }
+
+    /// The names of the key's columns.
+    pub(crate) fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    /// The columns that [`Self::find`] needs.
+    pub(crate) fn fields(&self) -> &[FieldRef] {
+        &self.fields
+    }
+
+    pub(crate) fn add(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        let columns: Vec<ArrayRef> = self
+            .columns
+            .iter()
+            .filter_map(|at| batch.columns().get(*at))
+            .cloned()
+            .collect();
+        let ranks = self
+            .order
+            .and_then(|at| batch.columns().get(at))
+            .map(|column| ranks(column, Duplicates::KeepLast))
+            .transpose()?;
+        let mut entries = self.partitions.batch();
+        for (row, identity) in self.identities.compute(&columns)?.into_iter().enumerate() {
+            let rank = ranks.as_ref().and_then(|ranks| ranks.get(row));
+            if let Some(identity) = identity {
+                entries.push(identity, rank.map_or(&[], std::slice::from_ref));
+            }
+        }
+        self.partitions.add(&entries)
+    }
+
+    /// Returns the next keys that fit into memory, or `None` at the end.
+    pub(crate) fn next_keys(&mut self) -> Result<Option<WantedKeys>, StorageError> {
+        let mut keys = KeySet::default();
+        while self.next < PARTITIONS && keys.len() < AT_ONCE {
+            keys.extend(
+                self.partitions
+                    .take(self.next)?
+                    .iter()
+                    .map(|(identity, rank)| (identity, rank.first().copied().unwrap_or(u64::MAX))),
+            );
+            self.next += 1;
+        }
+        Ok((!keys.is_empty()).then(|| WantedKeys::new(keys)))
+    }
+
+    /// The rows that have one of the keys. `columns` are those of [`Self::fields`].
+    pub(crate) fn find(
+        &self,
+        keys: &WantedKeys,
+        columns: &[ArrayRef],
+    ) -> Result<Vec<Match>, StorageError> {
+        let (key, order) = columns.split_at(self.columns.len());
+        let ranks = order
+            .first()
+            .map(|column| ranks(column, Duplicates::KeepLast))
+            .transpose()?;
+        let matched = |(row, key): (usize, Option<u128>)| {
+            let new = keys.rank(key?)?;
+            Some(Match {
+                row,
+                key: key?,
+                is_newer: ranks
+                    .as_ref()
+                    .and_then(|ranks| ranks.get(row))
+                    .is_some_and(|old| *old > new),
+            })
+        };
+        Ok(self
+            .identities
+            .compute(key)?
+            .into_iter()
+            .enumerate()
+            .filter_map(matched)
+            .collect())
+    }
+}
+
+/// Removes the last column of a batch, and the rows for which it is true. They only have keys.
+pub(crate) fn without_deleted(batch: &RecordBatch) -> Result<RecordBatch, StorageError> {
+    let error = || StorageError::engine("cannot leave out the deleted rows");
+    let Some((last, columns)) = batch.columns().split_last() else {
+        return Ok(batch.clone());
+    };
+    let indices: Vec<usize> = (0..columns.len()).collect();
+    let rows = batch.project(&indices).map_err(error())?;
+    let deleted = without_nulls(last.as_boolean().values().clone(), last);
+    filter_record_batch(&rows, &BooleanArray::new(!&deleted, None)).map_err(error())
+}

@@ -1,0 +1,169 @@
+//! The file in the workspace in which the rows for a database, a topic or a plugin wait until they are published.
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::{DataType, Field, FieldRef, Schema};
+use runi_formats::FormatWriter;
+use runi_io::rows::DELETED;
+use runi_io::sink::{Batch, Published, Sink, SinkSpec, Staged, StagedOutput};
+use runi_io::source::local::display_path;
+use runi_io::temp::TempDirectory;
+use runi_io::{StorageError, if_found};
+use std::fmt::{self, Debug};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Seek};
+use std::path::Path;
+use std::sync::Arc;
+
+/// As [`StagedOutput::prepare`]. It also gets the description of the complete file.
+type Prepare<P> = dyn FnMut(&Published, &Batch) -> Result<P, StorageError> + Send;
+
+/// An output until it is published. Dropping it removes the staged rows, unless a publish journal needs them.
+struct Stage<P> {
+    directory: TempDirectory,
+    prepare: Box<Prepare<P>>,
+}
+
+impl<P> Debug for Stage<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stage")
+            .field("directory", &self.directory)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A sink that writes its rows to a staged file in `directory`. The run log shows `address` instead of this file.
+pub(crate) fn sink<P: Debug + 'static>(
+    writer: FormatWriter,
+    directory: TempDirectory,
+    address: String,
+    prepare: impl FnMut(&Published, &Batch) -> Result<P, StorageError> + Send + 'static,
+) -> Box<dyn Sink<P>> {
+    Box::new(OpenRows {
+        writer,
+        address,
+        stage: Stage {
+            directory,
+            prepare: Box::new(prepare),
+        },
+    })
+}
+
+#[derive(Debug)]
+struct OpenRows<P> {
+    writer: FormatWriter,
+    address: String,
+    stage: Stage<P>,
+}
+
+impl<P: Debug + 'static> Sink<P> for OpenRows<P> {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        self.writer.write(batch)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Staged<P>, StorageError> {
+        let Self {
+            writer,
+            address,
+            stage,
+        } = *self;
+        Ok(Box::new(FinishedRows {
+            published: Published {
+                path: address.into(),
+                ..writer.finish()?
+            },
+            stage,
+        }))
+    }
+}
+
+#[derive(Debug)]
+struct FinishedRows<P> {
+    published: Published,
+    stage: Stage<P>,
+}
+
+impl<P: Debug + 'static> StagedOutput<P> for FinishedRows<P> {
+    fn published(&self) -> Published {
+        self.published.clone()
+    }
+
+    fn prepare(&mut self, batch: &Batch) -> Result<P, StorageError> {
+        (self.stage.prepare)(&self.published, batch)
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.stage.directory.keep(is_needed);
+    }
+}
+
+/// Returns the writer of a new file, its directory, and its path from the workspace `root`. If the mode of the sink deletes rows, the last
+/// column is [`DELETED`].
+pub(crate) fn create(
+    spec: &SinkSpec<'_>,
+    root: &Path,
+) -> Result<(FormatWriter, TempDirectory, String), StorageError> {
+    let deleted = spec
+        .mode
+        .delete()
+        .map(|_| Arc::new(Field::new(DELETED, DataType::Boolean, true)));
+    // A row that only removes others may have nothing but its key.
+    let field = |field: &FieldRef| {
+        Arc::new(
+            field
+                .as_ref()
+                .clone()
+                .with_nullable(field.is_nullable() || spec.mode.delete().is_some()),
+        )
+    };
+    let schema = Arc::new(Schema::new(
+        spec.schema
+            .fields()
+            .iter()
+            .map(field)
+            .chain(deleted)
+            .collect::<Vec<_>>(),
+    ));
+    let spec = SinkSpec {
+        schema,
+        ..spec.clone()
+    };
+    create_named(root, "rows", |path, file| {
+        FormatWriter::new(&spec, path, file)
+    })
+}
+
+/// As [`create`], for a file with this name and a custom writer.
+pub(crate) fn create_named(
+    root: &Path,
+    name: &str,
+    open: impl FnOnce(&Path, File) -> Result<FormatWriter, StorageError>,
+) -> Result<(FormatWriter, TempDirectory, String), StorageError> {
+    let root = root
+        .canonicalize()
+        .map_err(StorageError::io("read", root))?;
+    let directory = TempDirectory::create(&root)?;
+    let path = directory.path().join(name);
+    let file = create_private(&path).map_err(StorageError::io("create", &path))?;
+    // An error of the writer is one of the disk, so it names the file.
+    let writer = open(&path, file)?;
+    Ok((writer, directory, display_path(&root, &path)))
+}
+
+/// Creates a file that only this user can read, because others may have no right to read the table or the topic.
+fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.create_new(true).write(true).open(path)
+}
+
+/// Opens the file of an earlier run. `None` if it is gone or was changed. The journal is sealed, but the file is not.
+pub(crate) fn unchanged(root: &Path, path: &str, digest: &str) -> io::Result<Option<File>> {
+    let Some(mut file) = if_found(runi_state::path_without_links(root, path).and_then(File::open))?
+    else {
+        return Ok(None);
+    };
+    let found = runi_io::digests::digest(blake3::Hasher::new().update_reader(&file)?.finalize());
+    file.rewind()?;
+    Ok((found == digest).then_some(file))
+}

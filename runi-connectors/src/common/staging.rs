@@ -1,0 +1,153 @@
+//! The unpublished files of an output.
+
+use runi_io::StorageError;
+use runi_io::commit::{Claim, Claims};
+use runi_io::sink::SinkSpec;
+use runi_io::temp::{TempList, create_in, remove};
+use std::fmt::Debug;
+use std::fs::{File, OpenOptions};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The claim of an output, and its files that no reader sees yet. Dropping it removes them, unless a publish journal needs them.
+#[derive(Debug)]
+pub(crate) struct Staging {
+    /// The workspace of the run.
+    root: PathBuf,
+    target: PathBuf,
+    place: PathBuf,
+    files: Vec<PathBuf>,
+    /// Whether a publish journal needs the files.
+    is_needed: bool,
+    uploads: Option<Box<dyn StagedUploads>>,
+    claim: Arc<Claim>,
+    claims: Claims,
+    list: TempList,
+    interrupt: Arc<AtomicBool>,
+}
+
+/// Objects that were uploaded before the decision to commit.
+pub(crate) trait StagedUploads: Debug + Send + Sync {
+    /// Deletes the objects.
+    fn withdraw(&self) -> Result<(), StorageError>;
+}
+
+impl Staging {
+    /// As [`Staging::open`], for a sink.
+    pub(crate) fn of(
+        spec: &SinkSpec<'_>,
+        target: &Path,
+        place: &Path,
+    ) -> Result<Self, StorageError> {
+        Self::open(
+            spec.root,
+            Arc::clone(&spec.interrupt),
+            spec.claims.clone(),
+            target,
+            place,
+        )
+    }
+
+    /// Claims `target` for a run. The files will be beside those in `place`.
+    ///
+    /// # Errors
+    /// As [`Claims::take`].
+    pub(crate) fn open(
+        root: &Path,
+        interrupt: Arc<AtomicBool>,
+        claims: Claims,
+        target: &Path,
+        place: &Path,
+    ) -> Result<Self, StorageError> {
+        let root = root
+            .canonicalize()
+            .map_err(StorageError::io("read", root))?;
+        let mut list = TempList::create(&root)?;
+        // A killed run may belong to another workspace, whose database connections are unknown.
+        let recovery = crate::registration::file_connectors();
+        let claim = claims.take(&root, target, place, &mut list, &recovery)?;
+        let (target, place) = (target.to_owned(), place.to_owned());
+        Ok(Self {
+            root,
+            target,
+            place,
+            files: Vec::new(),
+            is_needed: false,
+            uploads: None,
+            claim,
+            claims,
+            list,
+            interrupt,
+        })
+    }
+
+    /// Call this before the run decides to publish.
+    pub(crate) fn prepare(&mut self) -> Result<(), StorageError> {
+        self.claim.name_workspace(&self.root)
+    }
+
+    /// Whether a publish journal needs the files from now on.
+    pub(crate) fn keep(&mut self, is_needed: bool) {
+        self.is_needed = is_needed;
+        // The table has accepted these files, or has refused them, or will do so when somebody completes the publish.
+        self.uploads = None;
+    }
+
+    /// Registers uploads that are deleted if the run does not commit.
+    pub(crate) fn uploaded(&mut self, uploads: Box<dyn StagedUploads>) {
+        self.uploads = Some(uploads);
+    }
+
+    /// Where the files are.
+    pub(crate) fn directory(&self) -> &Path {
+        self.claim.path.parent().unwrap_or(&self.place)
+    }
+
+    /// Creates an empty file.
+    ///
+    /// # Errors
+    /// [`StorageError::Interrupted`] after a signal: a table can have thousands of partitions, each with a file of its own.
+    pub(crate) fn create(&mut self) -> Result<(PathBuf, File), StorageError> {
+        if self.interrupt.load(Relaxed) {
+            return Err(StorageError::Interrupted);
+        }
+        let path = self.claim.staged_path();
+        self.list.add(&path)?;
+        let file = create_in(&self.place, |_| {
+            OpenOptions::new().create_new(true).write(true).open(&path)
+        })
+        .map_err(StorageError::io("create", &self.target))?;
+        self.files.push(path.clone());
+        Ok((path, file))
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        if let Some(uploads) = self.uploads.take()
+            && let Err(error) = uploads.withdraw()
+        {
+            tracing::warn!(table = %self.target.display(), %error, "cannot remove temporary objects");
+        }
+        let is_left = self.is_needed
+            || self
+                .files
+                .iter()
+                .filter(|path| remove(path).is_err())
+                .count()
+                > 0;
+        let is_released = self.claims.release(&self.target, self.is_needed);
+        self.list.is_needed = is_left || !is_released;
+    }
+}
+
+/// The files for an object store are staged in the workspace.
+pub(crate) fn remote_staging(spec: &SinkSpec<'_>, target: &Path) -> Result<Staging, StorageError> {
+    let place = spec
+        .root
+        .canonicalize()
+        .map_err(StorageError::io("read", spec.root))?;
+    Staging::of(spec, target, &place)
+}

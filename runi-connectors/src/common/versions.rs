@@ -1,0 +1,70 @@
+//! The versions of rows, each valid until the next one begins.
+
+use runi_io::rows::DELETED;
+use runi_model::ir::{METADATA, VALID_FROM, VALID_TO};
+use runi_model::sql::quote_name;
+
+/// The `select` that computes all versions of the rows in the tables `old` and `new`. `columns` are those of the target.
+///
+/// Its own columns begin with `$`, so that a field can have a name such as `rank`.
+pub(crate) fn versions_query(
+    columns: &[&str],
+    key: &[String],
+    is_written: &dyn Fn(&str) -> bool,
+) -> String {
+    let list = |names: &mut dyn Iterator<Item = String>| names.collect::<Vec<_>>().join(", ");
+    let all = list(&mut columns.iter().map(|name| quote_name(name)));
+    let key_list = list(&mut key.iter().map(|name| quote_name(name)));
+    let is_value = |name: &&&str| {
+        !key.iter().any(|key| key == **name)
+            && ![VALID_FROM, VALID_TO].contains(*name)
+            && !METADATA.contains(*name)
+    };
+    let values: Vec<&&str> = columns.iter().filter(is_value).collect();
+    let before = |name: &str| quote_name(&format!("{name} before"));
+    let earlier: String = values
+        .iter()
+        .map(|name| {
+            format!(
+                ", lag({}) over (partition by {key_list} order by \"$at\") as {}",
+                quote_name(name),
+                before(name)
+            )
+        })
+        .collect();
+    // A column that the sink does not write cannot make a new version, but it has made the ones in the table.
+    let changed = |name: &&str| {
+        let is_old = if is_written(name) {
+            ""
+        } else {
+            "\"$rank\" = 1 and "
+        };
+        format!(
+            " or {is_old}{} is distinct from {}",
+            quote_name(name),
+            before(name)
+        )
+    };
+    let changed: String = values.iter().map(|name| changed(name)).collect();
+    let result = list(&mut columns.iter().map(|name| match *name {
+        VALID_FROM => format!("\"$at\" as {VALID_FROM}"),
+        VALID_TO => format!("\"$until\" as {VALID_TO}"),
+        name => quote_name(name),
+    }));
+    format!(
+        "with events as (
+  select {all}, {VALID_FROM} as \"$at\", coalesce(\"{DELETED}\", false) as \"$ends\", 2 as \"$rank\" from new
+  union all select {all}, {VALID_FROM}, false, 1 from old
+  union all select {all}, {VALID_TO}, true, 0 from old where {VALID_TO} is not null
+), ranked as (
+  select *, row_number() over (partition by {key_list}, \"$at\" order by \"$rank\" desc) as \"$place\" from events
+), compared as (
+  select *, coalesce(lag(\"$ends\") over (partition by {key_list} order by \"$at\"), true) as \"$ended\"{earlier}
+  from ranked where \"$place\" = 1
+), changes as (
+  select *, lead(\"$at\") over (partition by {key_list} order by \"$at\") as \"$until\"
+  from compared where case when \"$ends\" then not \"$ended\" else \"$ended\"{changed} end
+)
+select {result} from changes where not \"$ends\" order by {key_list}, \"$at\""
+    )
+}

@@ -1,0 +1,224 @@
+//! Writes the checkpoints of a table.
+
+use super::data_file::file_id;
+use super::deletion_vector::id_of;
+use super::log::{checkpoint_name, entry_name, load};
+use super::vacuum::{check_retention, delete};
+use arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::Int64Type;
+use buoyant_kernel::checkpoint::CheckpointWriter;
+use buoyant_kernel::engine::arrow_data::{ArrowEngineData, EngineDataArrowExt};
+use buoyant_kernel::{EngineData, Snapshot};
+use deltalake_core::table::config::TablePropertiesExt;
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError, checkpoints};
+use object_store::ObjectStoreExt;
+use runi_io::path::{address, sync_directory};
+use serde_json::json;
+use std::collections::HashSet;
+use std::path::Path;
+use std::time::Duration;
+
+/// A commit reads the entries after the last checkpoint several times. So a table gets another checkpoint after this many versions.
+const SHORT_INTERVAL: u64 = 10;
+/// Such a checkpoint is deleted after this many versions, when no reader needs it any more.
+const SHORT_AGE: u64 = 10 * SHORT_INTERVAL;
+/// A file is short-lived if it was in the table for less than the time that the table keeps removed files, divided by this number.
+const SHORT_LIFE: u32 = 100;
+
+/// When a table gets checkpoints.
+pub(super) struct Checkpoints {
+    /// The table asks for one after this number of versions.
+    pub(super) interval: u64,
+    pub(super) is_stream: bool,
+}
+
+impl Checkpoints {
+    pub(super) fn is_due(&self, version: u64) -> bool {
+        self.is_asked(version) || (version + 1).is_multiple_of(SHORT_INTERVAL)
+    }
+
+    fn is_asked(&self, version: u64) -> bool {
+        (version + 1).is_multiple_of(self.interval)
+    }
+
+    /// Writes the checkpoint that is due after `version`, and deletes what it replaces.
+    pub(super) async fn create(&self, path: &Path, version: u64) -> DeltaResult<()> {
+        let Some(table) = load(path).await? else {
+            return Ok(());
+        };
+        if self.is_stream {
+            create_small(&table, version).await?;
+            sync(path, version)?;
+        } else {
+            create_full(&table, path).await?;
+            if self.is_asked(version)
+                && table
+                    .snapshot()?
+                    .table_config()
+                    .enable_expired_log_cleanup()
+            {
+                check_retention(&table)?;
+                checkpoints::cleanup_metadata(&table, None).await?;
+            }
+        }
+        let Some(old) = version
+            .checked_sub(SHORT_AGE)
+            .filter(|old| !self.is_asked(*old))
+        else {
+            return Ok(());
+        };
+        // Later versions need it if nothing earlier can replace it: the log may begin with it, and an erasure deletes earlier checkpoints.
+        let base = (old - old % self.interval)
+            .checked_sub(1)
+            .map_or_else(|| entry_name(0), checkpoint_name);
+        if table
+            .log_store()
+            .object_store(None)
+            .head(&base.into())
+            .await
+            .is_ok()
+        {
+            delete(&table, vec![checkpoint_name(old)]).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes a checkpoint of the version that `table` has loaded.
+pub(super) async fn create_full(table: &DeltaTable, path: &Path) -> DeltaResult<()> {
+    checkpoints::create_checkpoint(table, None).await?;
+    sync(path, table.snapshot()?.version())
+}
+
+/// The library does not sync local files, and a table cannot be opened if its last checkpoint is empty.
+fn sync(table: &Path, version: u64) -> DeltaResult<()> {
+    if address(table).is_some() {
+        return Ok(());
+    }
+    let written = [
+        checkpoint_name(version),
+        "_delta_log/_last_checkpoint".to_owned(),
+    ];
+    let synced = written.iter().try_for_each(|name| {
+        std::fs::File::options()
+            .append(true)
+            .open(table.join(name))?
+            .sync_all()
+    });
+    synced
+        .and_then(|()| sync_directory(&table.join("_delta_log")))
+        .map_err(|error| DeltaTableError::generic(error.to_string()))
+}
+
+/// Writes a checkpoint without the tombstones of short-lived files, of which a stream would collect millions.
+///
+/// A tombstone only tells `vacuum` when a file was removed. Without it, other programs use the time at which the file was written, and for a
+/// short-lived file this is nearly the same.
+async fn create_small(table: &DeltaTable, version: u64) -> DeltaResult<()> {
+    let (log, short) = (
+        table.log_store(),
+        table
+            .snapshot()?
+            .table_config()
+            .deleted_file_retention_duration()
+            / SHORT_LIFE,
+    );
+    let files: HashSet<_> = table
+        .snapshot()?
+        .log_data()
+        .iter()
+        .map(|file| file_name(&file.path()).to_owned())
+        .collect();
+    let (mut batches, mut actions) = (Vec::new(), 0);
+    let (writer, all) = state(table, version)?;
+    for batch in all {
+        let is_kept: BooleanArray = (0..batch.num_rows())
+            .map(|row| Some(life(&batch, row, &files).is_none_or(|life| life >= short)))
+            .collect();
+        let batch = filter_record_batch(&batch, &is_kept)?;
+        actions += batch.num_rows();
+        batches.push(Ok(
+            Box::new(ArrowEngineData::new(batch)) as Box<dyn EngineData>
+        ));
+    }
+    log.engine(None)
+        .parquet_handler()
+        .write_parquet_file(writer.checkpoint_path()?, Box::new(batches.into_iter()))?;
+    let hint = json!({"version": version, "size": actions}).to_string();
+    log.object_store(None)
+        .put(&"_delta_log/_last_checkpoint".into(), hint.into())
+        .await?;
+    Ok(())
+}
+
+/// The actions that a checkpoint of this version has.
+fn state(table: &DeltaTable, version: u64) -> DeltaResult<(CheckpointWriter, Vec<RecordBatch>)> {
+    let engine = table.log_store().engine(None);
+    let snapshot = Snapshot::builder_for(table.log_store().root_url().clone())
+        .at_version(version)
+        .build(&*engine)?;
+    let writer = snapshot.create_checkpoint_writer(&*engine)?;
+    let batches = writer
+        .checkpoint_data(&*engine)?
+        .map(|data| data?.apply_selection_vector().try_into_record_batch());
+    let batches = batches.collect::<Result<_, _>>()?;
+    Ok((writer, batches))
+}
+
+/// The numbers of all [marks](super::series) in a table. The library can only look one up by its name.
+pub(super) fn marks(table: &DeltaTable) -> DeltaResult<Vec<i64>> {
+    let (_, batches) = state(table, table.snapshot()?.version())?;
+    let numbers = batches.iter().filter_map(|batch| {
+        batch
+            .column_by_name("txn")?
+            .as_struct_opt()?
+            .column_by_name("version")
+    });
+    Ok(numbers
+        .filter_map(|numbers| numbers.as_primitive_opt::<Int64Type>())
+        .flatten()
+        .flatten()
+        .collect())
+}
+
+/// The path of a file without its partition, which a checkpoint encodes.
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+/// How long the file of a tombstone was in the table, or its deletion vector if the file is still one of the table's `files`. `None` for
+/// other actions, and for files of other programs.
+fn life(actions: &RecordBatch, row: usize, files: &HashSet<String>) -> Option<Duration> {
+    let removal = actions
+        .column_by_name("remove")?
+        .as_struct_opt()
+        .filter(|removal| removal.is_valid(row))?;
+    let removed = removal
+        .column_by_name("deletionTimestamp")?
+        .as_primitive_opt::<Int64Type>()
+        .filter(|time| time.is_valid(row))?
+        .value(row);
+    let path = removal
+        .column_by_name("path")?
+        .as_string_opt::<i32>()?
+        .value(row);
+    let id = match removal
+        .column_by_name("deletionVector")?
+        .as_struct_opt()
+        .filter(|vector| vector.is_valid(row))
+    {
+        Some(vector) if files.contains(file_name(path)) => id_of(
+            vector
+                .column_by_name("pathOrInlineDv")?
+                .as_string_opt::<i32>()?
+                .value(row),
+        )?,
+        _ => file_id(path)?,
+    };
+    let (seconds, nanos) = id.get_timestamp()?.to_unix();
+    Some(
+        Duration::from_millis(removed.try_into().ok()?)
+            .saturating_sub(Duration::new(seconds, nanos)),
+    )
+}

@@ -1,0 +1,553 @@
+//! Writes the entries for the log of a Delta table.
+//!
+//! The library only writes their text. Its own commits are not used, because they are tried again after a conflict, and so an overwrite can
+//! keep rows that somebody else has added in the meantime.
+
+use super::Table;
+use super::data_file::{NewFile, file_id, with_original_paths};
+use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
+use super::log::{load, url};
+use super::position::{Positions, StagedPosition};
+use super::protocol::{self, WithoutInvariants};
+use super::replace::Replaced;
+use super::restore::{Undo, foreign_restore, is_undone};
+use super::series::{Earlier, MASK_KEY, Marks};
+use super::step::write_synced;
+use super::storage::Placed;
+use super::vectors::{self, Vectors};
+use crate::common::new_keys::NewKeys;
+use crate::common::staging::Staging;
+use deltalake_core::kernel::transaction::{CommitBuilder, CommitProperties, TableReference};
+use deltalake_core::kernel::{Action, Add, LogicalFileView, MetadataExt, Remove, Transaction};
+use deltalake_core::logstore::CommitOrBytes;
+use deltalake_core::operations::create::CreateBuilder;
+use deltalake_core::protocol::{DeltaOperation, SaveMode};
+use deltalake_core::table::config::TablePropertiesExt;
+use deltalake_core::table::state::DeltaTableState;
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
+use runi_io::sink::{Batch, Decision, NO_POSITION, TableState};
+use runi_io::{StorageError, temp};
+use runi_model::ir::WriteMode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+/// The rows that a commit adds, and those that it replaces.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Change {
+    pub(super) table: Table,
+    #[serde(default)]
+    purpose: Purpose,
+    pub(super) files: Vec<NewFile>,
+    pub(super) marks: Marks,
+    /// The commit whose rows are replaced, although the sink adds rows.
+    replaces: Option<Earlier>,
+    /// The files that lose rows. They get a vector, or their other rows are in new files.
+    replaced: BTreeSet<String>,
+    #[serde(default)]
+    pub(super) vectors: Vectors,
+    /// How many files of the replaced commit were found in larger ones.
+    #[serde(default)]
+    found_parts: usize,
+    #[serde(default)]
+    pub(super) position: Option<StagedPosition>,
+    /// See [`Batch::mask_keys`].
+    #[serde(default)]
+    mask_key: Option<i64>,
+    /// Whether a stream makes the commit. Its table gets smaller checkpoints.
+    #[serde(default)]
+    pub(super) is_stream: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Purpose {
+    /// A sink writes rows.
+    #[default]
+    Write,
+    /// Small files become larger ones with the same rows.
+    Compact,
+    /// Files are written again without the rows of a person. Readers that follow the log must not take the other rows for new ones, so
+    /// the entry says that no data changes.
+    Erase,
+    /// The table gets the rows of this earlier version.
+    Restore(u64),
+}
+
+/// An entry for the log of a table.
+pub(super) struct Entry {
+    pub(super) version: u64,
+    pub(super) text: Vec<u8>,
+    /// The table needs a checkpoint after this number of versions.
+    pub(super) checkpoint_interval: u64,
+}
+
+pub(super) enum CommitError {
+    /// The table does not accept the change, as a sentence.
+    Refused(String),
+    Library(DeltaTableError),
+    Engine(StorageError),
+}
+
+impl From<StorageError> for CommitError {
+    fn from(error: StorageError) -> Self {
+        Self::Engine(error)
+    }
+}
+
+impl From<DeltaTableError> for CommitError {
+    fn from(error: DeltaTableError) -> Self {
+        Self::Library(error)
+    }
+}
+
+impl Change {
+    pub(super) fn new(table: &Table, batch: &Batch, files: Vec<NewFile>) -> Self {
+        let id = files.first().map_or_else(Uuid::now_v7, |file| file.id);
+        let marks = Marks::new(batch, &table.sink, id, files.len());
+        Self {
+            table: table.clone(),
+            purpose: Purpose::Write,
+            files,
+            marks,
+            replaces: None,
+            replaced: BTreeSet::new(),
+            vectors: Vectors::default(),
+            found_parts: 0,
+            position: None,
+            mask_key: None,
+            is_stream: batch
+                .position
+                .as_ref()
+                .is_some_and(|position| position.is_stream),
+        }
+    }
+
+    /// A change that belongs to no sink, such as a compaction.
+    pub(super) fn upkeep(
+        table: &Table,
+        purpose: Purpose,
+        files: Vec<NewFile>,
+        replaced: BTreeSet<String>,
+    ) -> Self {
+        Self {
+            table: table.clone(),
+            purpose,
+            files,
+            marks: Marks::of_upkeep(),
+            replaces: None,
+            replaced,
+            vectors: Vectors::default(),
+            found_parts: 0,
+            position: None,
+            mask_key: None,
+            is_stream: false,
+        }
+    }
+
+    /// The new files, with their names in the table.
+    pub(super) fn placed(&self) -> Vec<Placed> {
+        let position = self
+            .position
+            .iter()
+            .map(|position| (position.staged.clone(), position.name()));
+        self.files
+            .iter()
+            .map(|file| (file.staged.clone(), file.name()))
+            .chain(position)
+            .chain(self.vectors.file.clone())
+            .collect()
+    }
+
+    /// Whether the commit replaces the rows of an earlier one, although the sink adds rows.
+    pub(super) fn replaces_rows(&self) -> bool {
+        self.replaces.is_some()
+    }
+
+    /// Whether the commit is only valid for the version of the table for which it was planned.
+    pub(super) fn needs_same_version(&self) -> bool {
+        self.table.mode != WriteMode::Append
+            || !self.replaced.is_empty()
+            || self.purpose != Purpose::Write
+    }
+
+    /// The next entry for the log of the table, and the last commit of this sink. `None` if the table has the rows already. `keys` are those
+    /// of the new rows, if they replace others with the same key.
+    pub(super) async fn plan(
+        &mut self,
+        batch: &Batch,
+        keys: Option<&mut NewKeys>,
+        staging: &mut Staging,
+    ) -> Result<Option<(Entry, Option<i64>)>, CommitError> {
+        let found = load(&self.table.path).await?;
+        if found.is_none() && self.is_stream {
+            self.table.time_travel.get_or_insert(STREAM_TIME_TRAVEL);
+        }
+        let last = match &found {
+            Some(found) => self.marks.last_batch(found).await?,
+            None => None,
+        };
+        self.mask_key = batch.mask_keys.get(&self.table.sink).copied();
+        if let Some(found) = found.as_ref().filter(|_| self.mask_key.is_some()) {
+            let stored = found
+                .snapshot()?
+                .transaction_version(&found.log_store(), MASK_KEY)
+                .await?;
+            batch
+                .check_mask_key(&self.table.sink, stored)
+                .map_err(|why| CommitError::Refused(why.to_owned()))?;
+        }
+        let positions = Positions::of(&batch.series);
+        let position = match found.as_ref().filter(|_| batch.position.is_some()) {
+            Some(found) => positions.current(found).await?,
+            None => NO_POSITION,
+        };
+        let has_rows = found
+            .as_ref()
+            .and_then(|found| found.snapshot().ok())
+            .is_some_and(|state| state.log_data().iter().next().is_some());
+        let columns = found
+            .as_ref()
+            .and_then(|found| found.snapshot().ok())
+            .map(|state| state.schema());
+        let lacks_columns = columns.is_some_and(|columns| {
+            self.table
+                .schema
+                .fields()
+                .any(|field| columns.field(field.name()).is_none())
+        });
+        let state = TableState {
+            last: last.map(|(last, _)| last),
+            position,
+            has_rows,
+            lacks_columns,
+        };
+        if let (Some(found), Some((_, commit)), false) =
+            (&found, last, position == NO_POSITION || self.table.again)
+            && is_undone(found, &self.marks, commit).await?
+        {
+            let why = "another program has restored an earlier version of the table, but not its position; restore the same version again with \
+                       `runi table restore`";
+            return Err(CommitError::Refused(why.to_owned()));
+        }
+        // After this commit, nobody would notice the restore.
+        if let Some(found) = found.as_ref().filter(|_| batch.is_only && !batch.is_anew)
+            && let Some(why) = foreign_restore(found, &self.table.path.to_string_lossy()).await?
+        {
+            return Err(CommitError::Refused(why));
+        }
+        let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.again, state);
+        match decided.map_err(|why| CommitError::Refused(why.to_owned()))? {
+            Decision::Skip => {
+                if let (Some(found), Some((_, commit))) = (&found, last)
+                    && is_undone(found, &self.marks, commit).await?
+                {
+                    return Err(CommitError::Refused(format!(
+                        "another program has restored an earlier version of the table, without the rows of this run; add them with \
+                         `--rerun={}`",
+                        self.table.sink
+                    )));
+                }
+                return Ok(None);
+            }
+            Decision::ReplaceLast => {
+                self.replaces = last.map(|(_, commit)| commit);
+                if let (Some(found), Some(commit)) = (&found, self.replaces) {
+                    let reduced = self
+                        .table
+                        .without_parts(found.snapshot()?, commit, staging)?;
+                    (self.found_parts, self.replaced) = (reduced.parts, reduced.names);
+                    self.files.extend(reduced.rest);
+                }
+            }
+            Decision::Write => {}
+        }
+        if let Some(new) = batch.new_position() {
+            let (staged, file) = staging.create()?;
+            write_synced(file, &new.bytes).map_err(StorageError::io("write", &self.table.path))?;
+            self.position = Some(StagedPosition {
+                of: positions,
+                id: new.id,
+                staged,
+            });
+        }
+        if let Some(keys) = keys {
+            let Replaced { old, vectors, rest } = match &found {
+                Some(found) => {
+                    self.table
+                        .replace(found.snapshot()?, keys, &mut self.files, staging)?
+                }
+                None => Replaced::default(),
+            };
+            if let WriteMode::History { by, .. } = &self.table.mode {
+                let columns = self
+                    .table
+                    .schema_after(found.as_ref())
+                    .map_err(CommitError::Refused)?;
+                let mut versions = Vec::new();
+                for new in std::mem::take(&mut self.files) {
+                    versions.extend(self.table.versions(
+                        &columns,
+                        &old,
+                        &new.staged,
+                        by,
+                        staging,
+                    )?);
+                    temp::remove(&new.staged)?;
+                }
+                self.files = versions;
+            }
+            self.replaced = old.into_iter().map(|file| file.name).collect();
+            self.vectors = vectors;
+            self.files.extend(rest);
+        }
+        Ok(Some((
+            self.entry(found.as_ref()).await?,
+            last.map(|(_, commit)| commit.number),
+        )))
+    }
+
+    /// The next entry for the log of a table, or the first one of a new table.
+    pub(super) async fn entry(&self, found: Option<&DeltaTable>) -> Result<Entry, CommitError> {
+        let properties = CommitProperties::default().with_metadata(self.table.notes.clone());
+        let Some(found) = found else {
+            // The library knows the protocol that a new table with these columns needs, so let it create one in memory.
+            let new = CreateBuilder::new().with_log_store(DeltaTable::new_in_memory().log_store());
+            let new = new.with_partition_columns(&self.table.partitioned_by);
+            let new = new
+                .with_columns(self.table.schema.fields().cloned())
+                .await?;
+            let state = new.snapshot()?;
+            let adds = self.files.iter().map(|file| Action::Add(file.action()));
+            let properties =
+                properties.with_application_transactions(self.transactions().collect());
+            let (protocol, metadata) = (
+                state.protocol().clone(),
+                with_time_travel(state.metadata().clone(), self.table.time_travel)?,
+            );
+            let (protocol, metadata) = if self.table.deletion_vectors {
+                vectors::enable(&protocol, metadata)?
+            } else {
+                (protocol, metadata)
+            };
+            let actions = [
+                Action::Protocol(protocol.clone()),
+                Action::Metadata(metadata.clone()),
+            ]
+            .into_iter()
+            .chain(adds)
+            .collect();
+            let location = url(&self.table.path)?;
+            let operation = DeltaOperation::Create {
+                mode: SaveMode::ErrorIfExists,
+                location,
+                protocol,
+                metadata,
+            };
+            let text = text(&new, None, properties, actions, operation).await?;
+            return Ok(Entry {
+                version: 0,
+                text,
+                checkpoint_interval: state.table_config().checkpoint_interval().get(),
+            });
+        };
+        let state = found.snapshot()?;
+        self.table.check(state).map_err(CommitError::Refused)?;
+        let adds = self.files.iter().map(NewFile::action);
+        let (actions, operation, marks) = match self.purpose {
+            Purpose::Write => {
+                let (actions, operation) = self.write(state, adds.map(Action::Add).collect())?;
+                (actions, operation, Vec::new())
+            }
+            Purpose::Compact | Purpose::Erase => {
+                let mut actions = self.removals(state, false);
+                let is_replaced = |file: &LogicalFileView| self.replaced.contains(&*file.path());
+                if actions.len() != self.replaced.len()
+                    || state.log_data().iter().filter(is_replaced).count() != self.replaced.len()
+                {
+                    return Err(CommitError::Refused(
+                        "somebody else has changed the table in the meantime; try again".to_owned(),
+                    ));
+                }
+                actions.extend(self.settings(state)?);
+                let added = adds.map(|add| {
+                    Action::Add(Add {
+                        data_change: false,
+                        ..add
+                    })
+                });
+                let target_size = i64::try_from(state.table_config().target_file_size().get())
+                    .unwrap_or(i64::MAX);
+                let operation = match self.purpose {
+                    Purpose::Erase => DeltaOperation::Delete { predicate: None },
+                    _ => DeltaOperation::Optimize {
+                        predicate: None,
+                        target_size,
+                    },
+                };
+                (
+                    actions.into_iter().chain(added).collect(),
+                    operation,
+                    Vec::new(),
+                )
+            }
+            Purpose::Restore(version) => {
+                let Undo {
+                    removed,
+                    added,
+                    metadata,
+                    marks,
+                    ..
+                } = Undo::plan(found, version).await?;
+                let actions = removed
+                    .into_iter()
+                    .map(Action::Remove)
+                    .chain(added.into_iter().map(Action::Add));
+                let operation = DeltaOperation::Restore {
+                    version: Some(version),
+                    datetime: None,
+                };
+                (
+                    actions.chain(metadata.map(Action::Metadata)).collect(),
+                    operation,
+                    marks,
+                )
+            }
+        };
+        let properties =
+            properties.with_application_transactions(self.transactions().chain(marks).collect());
+        let text = text(
+            found,
+            Some(&WithoutInvariants::new(state)?),
+            properties,
+            actions,
+            operation,
+        )
+        .await?;
+        let text = with_original_paths(text, state)?;
+        Ok(Entry {
+            version: state.version() + 1,
+            text,
+            checkpoint_interval: state.table_config().checkpoint_interval().get(),
+        })
+    }
+
+    fn transactions(&self) -> impl Iterator<Item = Transaction> {
+        let more = [
+            self.position.as_ref().map(StagedPosition::transaction),
+            self.mask_key.map(|key| Transaction::new(MASK_KEY, key)),
+        ];
+        self.marks
+            .transactions()
+            .into_iter()
+            .chain(more.into_iter().flatten())
+    }
+
+    /// The changes of a sink.
+    fn write(
+        &self,
+        state: &DeltaTableState,
+        adds: Vec<Action>,
+    ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
+        let mut actions = self.removals(state, true);
+        let replaces_rows = !actions.is_empty();
+        let is_whole =
+            |file: &Remove| file.deletion_vector.is_none() && !self.replaced.contains(&file.path);
+        let found = actions
+            .iter()
+            .filter(|action| matches!(action, Action::Remove(file) if is_whole(file)))
+            .count()
+            + self.found_parts;
+        if self.replaces.is_some_and(|earlier| found < earlier.files) && !self.table.again {
+            return Err(CommitError::Refused(format!(
+                "the rows that the last run has added cannot be replaced, because somebody has rewritten the table; remove these rows and run \
+                 with `--rerun={}`",
+                self.table.sink
+            )));
+        }
+        actions.extend(self.settings(state)?);
+        let mode = if self.table.mode.keeps_rows() && !replaces_rows {
+            SaveMode::Append
+        } else {
+            SaveMode::Overwrite
+        };
+        actions.extend(
+            self.vectors
+                .actions(state)
+                .into_iter()
+                .map(Action::Add)
+                .chain(adds),
+        );
+        Ok((
+            actions,
+            DeltaOperation::Write {
+                mode,
+                partition_by: None,
+                predicate: None,
+            },
+        ))
+    }
+
+    /// Changes the columns and the features of the table, if this is necessary.
+    fn settings(&self, state: &DeltaTableState) -> Result<Vec<Action>, CommitError> {
+        let schema = self.table.new_schema(state).map_err(CommitError::Refused)?;
+        let mut metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
+        let mut protocol = state.protocol().clone();
+        if let Some(schema) = &schema {
+            metadata = metadata
+                .with_schema(schema)
+                .map_err(DeltaTableError::from)?;
+            protocol = protocol::for_schema(&protocol, schema)?;
+        }
+        if self.table.deletion_vectors && !vectors::are_enabled(state) {
+            (protocol, metadata) = vectors::enable(&protocol, metadata)?;
+        }
+
+        let mut actions = Vec::new();
+        if protocol != *state.protocol() {
+            actions.push(Action::Protocol(protocol));
+        }
+        if schema.is_some() || metadata.configuration() != state.metadata().configuration() {
+            actions.push(Action::Metadata(metadata));
+        }
+        Ok(actions)
+    }
+
+    /// Removes the files with the rows that this commit replaces.
+    fn removals(&self, state: &DeltaTableState, data_change: bool) -> Vec<Action> {
+        let is_replaced = |path: &str| match self.replaces {
+            Some(commit) => {
+                file_id(path).is_some_and(|id| commit.has_file(id)) || self.replaced.contains(path)
+            }
+            None => !self.table.mode.keeps_rows() || self.replaced.contains(path),
+        };
+        let files = state.log_data();
+        let replaced = files.iter().filter(|file| is_replaced(&file.path()));
+        replaced
+            .map(|file| Action::Remove(file.remove_action(data_change)))
+            .collect()
+    }
+}
+
+async fn text(
+    table: &DeltaTable,
+    state: Option<&dyn TableReference>,
+    properties: CommitProperties,
+    actions: Vec<Action>,
+    operation: DeltaOperation,
+) -> DeltaResult<Vec<u8>> {
+    let commit = CommitBuilder::from(properties).with_actions(actions).build(
+        state,
+        table.log_store(),
+        operation,
+    );
+    match commit
+        .into_prepared_commit_future()
+        .await?
+        .commit_or_bytes()
+    {
+        CommitOrBytes::LogBytes(text) => Ok(text.to_vec()),
+        CommitOrBytes::TmpCommit(path) => Err(DeltaTableError::generic(format!(
+            "the library has written `{path}`"
+        ))),
+    }
+}

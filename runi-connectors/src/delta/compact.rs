@@ -1,0 +1,206 @@
+//! Combines small files of a table, and leaves out their deleted rows.
+
+use super::commit::{Change, Purpose};
+use super::data_file::NewFile;
+use super::maintenance::ExistingTable;
+use super::old_files::{ListedFile, OldFile, list};
+use super::parts::{join_final, note, parts};
+use super::replace::write_rows;
+use super::series::LastCommits;
+use super::{ACCESS, Table};
+use crate::common::staging::Staging;
+use arrow::datatypes::Schema;
+use deltalake_core::kernel::engine::arrow_conversion::TryIntoArrow;
+use deltalake_core::table::config::TablePropertiesExt;
+use deltalake_core::table::state::DeltaTableState;
+use deltalake_core::{DeltaResult, DeltaTable};
+use runi_io::StorageError;
+use runi_io::connector::PendingCompaction;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread::JoinHandle;
+use uuid::Uuid;
+
+/// Groups of files that fit into one file of the size that the table wants. The files of a group are in the same partition.
+pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
+    let limit = state.table_config().target_file_size().get();
+    let mut partitions: BTreeMap<Vec<(String, Option<String>)>, Vec<ListedFile>> = BTreeMap::new();
+    for file in list(state) {
+        let mut key: Vec<_> = file.values.clone().into_iter().collect();
+        key.sort_unstable();
+        partitions.entry(key).or_default().push(file);
+    }
+    let mut groups = Vec::new();
+    for mut files in partitions.into_values() {
+        // The names of files that were written later are greater.
+        files.sort_by(|a, b| a.name.cmp(&b.name));
+        let (mut group, mut bytes) = (Vec::new(), 0);
+        for file in files {
+            if bytes + file.bytes > limit {
+                groups.push(std::mem::take(&mut group));
+                bytes = 0;
+            }
+            bytes += file.bytes;
+            group.push(file);
+        }
+        groups.push(group);
+    }
+    groups.retain(|group| group.len() > 1 || group.iter().any(|file| file.vector.is_some()));
+    groups
+}
+
+/// As [`groups`], without the old files that are larger than all later ones of their group together.
+fn newest_groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
+    let newest = |group: Vec<ListedFile>| {
+        let mut later: u64 = group.iter().map(|file| file.bytes).sum();
+        let is_large = |file: &ListedFile| {
+            later -= file.bytes;
+            file.bytes > later
+        };
+        group.into_iter().skip_while(is_large).collect::<Vec<_>>()
+    };
+    groups(state)
+        .into_iter()
+        .map(newest)
+        .filter(|group| !group.is_empty())
+        .collect()
+}
+
+impl Table {
+    /// Writes the rows of a group to one file, with the columns of this table. With `last`, the file only names the parts of these commits.
+    pub(super) fn combine(
+        &self,
+        group: &[ListedFile],
+        id: Uuid,
+        last: Option<&LastCommits>,
+        staging: &mut Staging,
+    ) -> Result<NewFile, StorageError> {
+        let files = self.old_files(group.to_vec())?;
+        let mut parts: Vec<_> = files.iter().flat_map(parts).collect();
+        last.into_iter()
+            .for_each(|last| join_final(&mut parts, last));
+        let rows = files.iter().map(|file| file.count(false) as u64).sum();
+        let partition = files
+            .first()
+            .map(|file| file.partition.clone())
+            .unwrap_or_default();
+        let (staged, output) = staging.create()?;
+        let files: Vec<&OldFile> = files.iter().collect();
+        let schema: Schema = (&self.schema)
+            .try_into_arrow()
+            .map_err(StorageError::engine("cannot read the columns of a table"))?;
+        let bytes = write_rows(&files, &Arc::new(schema), &note(&parts)?, output)
+            .map_err(|error| error.at(&self.sink, &self.path))?;
+        Ok(NewFile::new((id, 0), partition, rows, bytes, staged))
+    }
+}
+
+/// Combines the small files that a stream has added last. A thread writes the new files, so the stream can go on.
+///
+/// It leaves out the larger files, so that frequent compactions do not write the same rows again and again.
+pub(crate) struct Compaction {
+    table: ExistingTable,
+    groups: Vec<Vec<ListedFile>>,
+    stop: Arc<AtomicBool>,
+    thread: Option<JoinHandle<Result<Combined, StorageError>>>,
+}
+
+type Combined = (Vec<NewFile>, Staging);
+
+impl Compaction {
+    pub(crate) fn start(table: ExistingTable) -> Result<Self, StorageError> {
+        // A file can have millions of parts, so it only names those that a run can still replace.
+        let (groups, last) =
+            table.read(|found| Ok((newest_groups(found.snapshot()?), LastCommits::of(found)?)))?;
+        let stop = Arc::new(AtomicBool::new(false));
+        // The table itself stays free for the batches of the stream.
+        let mut staging = table.staging(&table.table.path.join("compaction"), Arc::clone(&stop))?;
+        // These names are less than those of the files that the stream adds from now on.
+        let work: Vec<_> = groups
+            .iter()
+            .map(|group| (group.clone(), Uuid::now_v7()))
+            .collect();
+        let writer = table.table.clone();
+        let thread = std::thread::Builder::new()
+            .name("compaction".to_owned())
+            .spawn(move || {
+                let files = work
+                    .iter()
+                    .map(|(group, id)| writer.combine(group, *id, Some(&last), &mut staging))
+                    .collect::<Result<_, _>>()?;
+                Ok((files, staging))
+            });
+        Ok(Self {
+            table,
+            groups,
+            stop,
+            thread: Some(thread.map_err(StorageError::engine(ACCESS))?),
+        })
+    }
+}
+
+impl PendingCompaction for Compaction {
+    fn is_ready(&self) -> bool {
+        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    fn commit(mut self: Box<Self>) -> Result<(), StorageError> {
+        let Some(thread) = self.thread.take_if(|_| !self.groups.is_empty()) else {
+            return Ok(());
+        };
+        let (mut files, _written) = thread
+            .join()
+            .map_err(|_| StorageError::bug("cannot combine files", "the thread panicked"))??;
+        let (mut staging, table) = (self.table.claim()?, &self.table.table);
+        let is_unchanged = self.table.read(|found| {
+            let state = found.snapshot()?;
+            let vectors: BTreeMap<_, _> = list(state)
+                .into_iter()
+                .map(|file| (file.name, file.vector))
+                .collect();
+            Ok(*state.schema() == table.schema
+                && self
+                    .groups
+                    .iter()
+                    .flatten()
+                    .all(|file| vectors.get(&file.name) == Some(&file.vector)))
+        })?;
+        if !is_unchanged {
+            return Ok(());
+        }
+        // After a kill, the files must belong to the claim that has the publish.
+        for file in &mut files {
+            let (staged, _) = staging.create()?;
+            std::fs::rename(&file.staged, &staged).map_err(StorageError::io("rename", &staged))?;
+            file.staged = staged;
+        }
+        let replaced = self
+            .groups
+            .iter()
+            .flatten()
+            .map(|file| file.name.clone())
+            .collect();
+        let mut change = Change::upkeep(table, Purpose::Compact, files, replaced);
+        change.is_stream = true;
+        self.table.commit(change, staging, || Ok(()))
+    }
+}
+
+impl Drop for Compaction {
+    /// Waits, so that the staged files are removed before the process ends.
+    fn drop(&mut self) {
+        self.stop.store(true, Relaxed);
+        self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl ExistingTable {
+    fn read<T: Send>(
+        &self,
+        read: impl FnOnce(&DeltaTable) -> DeltaResult<T> + Send,
+    ) -> Result<T, StorageError> {
+        self.table.wait(async { read(&self.load().await?) })
+    }
+}

@@ -1,0 +1,221 @@
+//! The connector traits for Delta tables, on the local disk and in object stores.
+
+use super::compact::Compaction;
+use super::log::load;
+use super::maintenance::ExistingTable;
+use super::step::TableStep;
+use super::{position, restore, sink};
+use crate::common::staging::{Staging, remote_staging};
+use crate::local::Local;
+use crate::object::Objects;
+use runi_io::StorageError;
+use runi_io::connector::{
+    CheckpointStore, Connector, DeliveryGuarantee, Eraser, ErasureFilter, ErasureSpec, Found,
+    MarkerStore, PendingCompaction, TableMaintenance, Target,
+};
+use runi_io::path::table_directory;
+use runi_io::runtime::block_on;
+use runi_io::sink::{Ending, LocalEffect, Sink, SinkSpec, TransactionalSink};
+use runi_io::source::{DataFile, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_model::ir::{Format, Location, OBJECT_SCHEMES};
+use runi_model::record::NotWritten;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+pub(super) const NAME: &str = "delta";
+
+#[derive(Debug)]
+pub(crate) struct DeltaConnector;
+
+/// A prepared commit to a Delta table.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DeltaCommit {
+    Table(Box<TableStep>),
+    /// The table already has these rows.
+    Unchanged,
+}
+
+impl From<DeltaConnector> for Connector {
+    fn from(inner: DeltaConnector) -> Self {
+        let inner = Arc::new(inner);
+        Self::new(NAME, |location| {
+            location.format == Format::Delta
+                && location
+                    .scheme()
+                    .is_none_or(|scheme| OBJECT_SCHEMES.contains(&scheme))
+        })
+        .with_source(inner.clone())
+        .with_checkpoints(inner.clone())
+        .with_markers(inner.clone())
+        .with_eraser(inner.clone())
+        .with_maintenance(inner.clone())
+        .with_sink(inner, DeliveryGuarantee::ExactlyOnce)
+    }
+}
+
+impl Source for DeltaConnector {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, StorageError> {
+        super::read::open(spec, options)
+    }
+
+    fn files(&self, spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {
+        super::read::list_files(spec)
+    }
+
+    fn version(&self, spec: &SourceSpec<'_>) -> Option<String> {
+        let path = table_path(spec.root, spec.location);
+        let table = block_on("cannot read a Delta table", load(&path))
+            .ok()?
+            .ok()??;
+        let state = table.snapshot().ok()?;
+        Some(format!("{} {}", state.metadata().id(), state.version()))
+    }
+}
+
+impl TransactionalSink for DeltaConnector {
+    type Prepared = DeltaCommit;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<DeltaCommit>>, StorageError> {
+        if spec.location.scheme().is_some() {
+            let target = Path::new(&spec.location.path);
+            return sink::open(spec, target, remote_staging(spec, target)?);
+        }
+
+        let target = table_directory(spec.root, &spec.location.path)?;
+        sink::open(spec, &target, Staging::of(spec, &target, &target)?)
+    }
+
+    fn commit(&self, prepared: Vec<DeltaCommit>) -> Vec<Result<Ending, StorageError>> {
+        prepared
+            .into_iter()
+            .map(|commit| match commit {
+                DeltaCommit::Table(step) => step.publish(),
+                DeltaCommit::Unchanged => Ok(Ending::NotWritten(NotWritten::Unchanged)),
+            })
+            .collect()
+    }
+
+    fn relocate(
+        &self,
+        prepared: &mut DeltaCommit,
+        from: &Path,
+        to: &Path,
+    ) -> Result<(), StorageError> {
+        match prepared {
+            DeltaCommit::Table(step) => step.relocate(from, to),
+            DeltaCommit::Unchanged => Ok(()),
+        }
+    }
+
+    fn local_effects(&self, prepared: &DeltaCommit) -> Option<Vec<LocalEffect>> {
+        Some(match prepared {
+            DeltaCommit::Table(step) => vec![LocalEffect {
+                target: step.table().to_owned(),
+                partition_files: Vec::new(),
+                staged: step.staged(),
+            }],
+            DeltaCommit::Unchanged => Vec::new(),
+        })
+    }
+}
+
+impl CheckpointStore for DeltaConnector {
+    fn checkpoint(&self, target: &Target<'_>, sink: &str) -> Result<Option<Vec<u8>>, StorageError> {
+        position::stored_position(target, sink)
+    }
+}
+
+impl MarkerStore for DeltaConnector {
+    fn markers(&self, target: &Target<'_>) -> Result<Vec<String>, StorageError> {
+        marker_files(target).markers(target)
+    }
+
+    fn add_marker(&self, target: &Target<'_>, marker: &str) -> Result<(), StorageError> {
+        marker_files(target).add_marker(target, marker)
+    }
+
+    fn verify_markers(&self, target: &Target<'_>) -> Result<(), StorageError> {
+        restore::check_restores(target)
+    }
+}
+
+impl Eraser for DeltaConnector {
+    fn search(
+        &self,
+        spec: &ErasureSpec<'_>,
+        filter: &mut dyn ErasureFilter,
+    ) -> Result<Found, StorageError> {
+        match find_table(spec)? {
+            Some(table) => table.search(filter),
+            None => Ok(Found::default()),
+        }
+    }
+
+    fn erase(
+        &self,
+        spec: &ErasureSpec<'_>,
+        filter: &mut dyn ErasureFilter,
+    ) -> Result<Found, StorageError> {
+        match find_table(spec)? {
+            Some(table) => table.erase(filter, spec.before_purge),
+            None => Ok(Found::default()),
+        }
+    }
+}
+
+impl TableMaintenance for DeltaConnector {
+    fn delete_checkpoint(&self, target: &Target<'_>, id: i64) -> Result<(), StorageError> {
+        position::forget_position(&table_path(target.root, target.location), target.series, id)
+    }
+
+    fn start_compaction(
+        &self,
+        target: &Target<'_>,
+        interrupt: &Arc<AtomicBool>,
+    ) -> Result<Box<dyn PendingCompaction>, StorageError> {
+        Ok(Box::new(Compaction::start(open_table(target, interrupt)?)?))
+    }
+
+    fn expire_versions(
+        &self,
+        target: &Target<'_>,
+        interrupt: &Arc<AtomicBool>,
+    ) -> Result<(), StorageError> {
+        open_table(target, interrupt)?.expire()
+    }
+}
+
+/// Markers are empty files in the table's directory, as they are for plain files.
+fn marker_files(target: &Target<'_>) -> &'static dyn MarkerStore {
+    match target.location.scheme() {
+        Some(_) => &Objects,
+        None => &Local,
+    }
+}
+
+fn table_path(root: &Path, location: &Location) -> PathBuf {
+    match location.scheme() {
+        Some(_) => PathBuf::from(&location.path),
+        None => root.join(&location.path),
+    }
+}
+
+fn find_table(spec: &ErasureSpec<'_>) -> Result<Option<ExistingTable>, StorageError> {
+    let path = table_path(spec.root, spec.location);
+    ExistingTable::find(spec.root, &path, Arc::clone(spec.interrupt))
+}
+
+fn open_table(
+    target: &Target<'_>,
+    interrupt: &Arc<AtomicBool>,
+) -> Result<ExistingTable, StorageError> {
+    let path = table_path(target.root, target.location);
+    ExistingTable::open(target.root, &path, Arc::clone(interrupt))
+}

@@ -1,0 +1,149 @@
+//! The data files of a table, as its log describes them.
+
+use super::log::actions;
+use super::statistics::statistics;
+use crate::common::partition::Partition;
+use arrow::array::AsArray;
+use arrow::compute::cast;
+use arrow::datatypes::DataType;
+use deltalake_core::DeltaResult;
+use deltalake_core::kernel::{Add, LogicalFileView, Remove};
+use deltalake_core::table::state::DeltaTableState;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::HashMap;
+use std::path::PathBuf;
+use uuid::Uuid;
+
+/// A data file that a commit adds.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct NewFile {
+    /// The same for all files that a sink writes at once.
+    pub(super) id: Uuid,
+    /// Its position among them.
+    pub(super) part: usize,
+    pub(super) partition: Partition,
+    pub(super) rows: u64,
+    pub(super) bytes: u64,
+    /// Where it is before the commit.
+    pub(super) staged: PathBuf,
+    /// For readers, as JSON.
+    #[serde(default)]
+    pub(super) statistics: Option<String>,
+}
+
+impl NewFile {
+    /// Describes a complete file.
+    pub(super) fn new(
+        (id, part): (Uuid, usize),
+        partition: Partition,
+        rows: u64,
+        bytes: u64,
+        staged: PathBuf,
+    ) -> Self {
+        let statistics = Some(statistics(&staged, rows));
+        Self {
+            id,
+            part,
+            partition,
+            rows,
+            bytes,
+            staged,
+            statistics,
+        }
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!(
+            "{}{FILE_START}{:05}-{}{FILE_END}",
+            self.partition.directory(),
+            self.part,
+            self.id
+        )
+    }
+
+    pub(super) fn action(&self) -> Add {
+        Add {
+            path: self.name(),
+            partition_values: self.partition.0.iter().cloned().collect(),
+            size: i64::try_from(self.bytes).unwrap_or(i64::MAX),
+            modification_time: chrono::Utc::now().timestamp_millis(),
+            data_change: true,
+            stats: self.statistics.clone(),
+            tags: None,
+            deletion_vector: None,
+            base_row_id: None,
+            default_row_commit_version: None,
+            clustering_provider: None,
+        }
+    }
+}
+
+/// Adds a file of the log again.
+pub(super) fn add_action(file: &LogicalFileView) -> Add {
+    Add {
+        path: file.path().into_owned(),
+        partition_values: file.partition_values_map(),
+        size: file.size(),
+        modification_time: file.modification_time(),
+        data_change: true,
+        stats: file.stats(),
+        deletion_vector: file.deletion_vector_descriptor(),
+        ..Add::default()
+    }
+}
+
+/// Gives the removed files in a new entry the paths with which the log has added them. The library escapes other characters than some writers
+/// do, and readers compare the texts: for them, the file would stay in the table.
+pub(super) fn with_original_paths(entry: Vec<u8>, state: &DeltaTableState) -> DeltaResult<Vec<u8>> {
+    let mut actions = actions(&entry, state.version() + 1)?;
+    let mut paths: Vec<&mut Value> = actions
+        .iter_mut()
+        .filter_map(|action| action.pointer_mut("/remove/path"))
+        .collect();
+    if paths.is_empty() {
+        return Ok(entry);
+    }
+    let decode = |path: &Value| {
+        serde_json::from_value::<Remove>(json!({"path": path, "dataChange": true}))
+            .map(|file| file.path)
+    };
+    let mut originals: HashMap<String, Vec<Value>> = HashMap::new();
+    for files in state.add_actions_batches(false)? {
+        let Some(column) = files.column_by_name("path") else {
+            continue;
+        };
+        for path in cast(column, &DataType::Utf8)?
+            .as_string::<i32>()
+            .iter()
+            .flatten()
+            .map(Value::from)
+        {
+            originals.entry(decode(&path)?).or_default().push(path);
+        }
+    }
+    for path in &mut paths {
+        if let Some(original) = originals.get_mut(&decode(path)?).and_then(Vec::pop) {
+            **path = original;
+        }
+    }
+    Ok(actions
+        .iter()
+        .map(Value::to_string)
+        .collect::<Vec<_>>()
+        .join("\n")
+        .into_bytes())
+}
+
+const FILE_START: &str = "part-";
+const FILE_END: &str = "-c000.snappy.parquet";
+
+/// The ID in the name of a data file of this writer.
+pub(super) fn file_id(path: &str) -> Option<Uuid> {
+    let name = path
+        .rsplit('/')
+        .next()?
+        .strip_prefix(FILE_START)?
+        .strip_suffix(FILE_END)?;
+    name.split_once('-')?.1.parse().ok()
+}

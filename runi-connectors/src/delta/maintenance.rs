@@ -1,0 +1,457 @@
+//! Looks after a table: lists its versions, combines small files, deletes old ones, and goes back to an earlier version.
+
+use super::commit::{Change, CommitError, Purpose};
+use super::compact::groups;
+use super::connector::DeltaCommit;
+use super::log::{io_error, load, message};
+use super::old_files::ListedFile;
+use super::restore::Undo;
+use super::widen::Widened;
+use super::{ACCESS, Table, position, vacuum};
+use crate::common::staging::Staging;
+use deltalake_core::table::state::DeltaTableState;
+use deltalake_core::{DeltaResult, DeltaTable};
+use runi_io::StorageError;
+use runi_io::commit::{Claims, publish};
+use runi_io::path::address;
+use runi_io::run_log::rfc3339;
+use runi_io::runtime::block_on;
+use runi_io::sink::{Batch, Published, StagedOutput, journaled};
+use runi_io::source::local::display_path;
+use runi_model::contract::Contract;
+use runi_model::ir::WriteMode;
+use runi_model::scalar::Duration;
+use serde::Serialize;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use uuid::Uuid;
+
+/// What to do with a table. None of it changes its rows, except for [`Task::Restore`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Task<'a> {
+    /// Combines small files, and writes those with deleted rows again.
+    Compact,
+    /// Gives columns the wider types that this contract has for them.
+    Widen(&'a Contract),
+    /// Deletes the files that only versions older than this need. `None` is the time that the table itself asks for, or 7 days.
+    Vacuum(Option<Duration>),
+    /// Goes back to an earlier version. This is a new version with the old rows.
+    Restore(u64),
+}
+
+/// What a task changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct TableChange {
+    /// The version of the table before.
+    pub version: u64,
+    pub files_removed: u64,
+    pub files_added: u64,
+    /// The size of the removed files. `None` if the table is in an object store and its log does not know them any more.
+    pub bytes_removed: Option<u64>,
+    /// The runs whose rows the table does not have any more, oldest first.
+    pub undone_runs: Vec<String>,
+    /// The columns that get a wider type.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub widened: Vec<String>,
+}
+
+impl TableChange {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.files_removed + self.files_added == 0 && self.widened.is_empty()
+    }
+}
+
+/// An entry in the log of a table.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct TableVersion {
+    pub version: u64,
+    /// When it was written, in UTC.
+    pub written_at: Option<String>,
+    /// As the writer calls it, such as `WRITE` or `OPTIMIZE`.
+    pub operation: Option<String>,
+    pub run_id: Option<String>,
+    /// The rows in the new files. `None` if a writer has not counted them.
+    pub rows: Option<u64>,
+    pub files_added: u64,
+    pub files_removed: u64,
+}
+
+/// An existing table.
+#[derive(Debug, Clone)]
+pub struct ExistingTable {
+    root: PathBuf,
+    pub table: Table,
+    interrupt: Arc<AtomicBool>,
+}
+
+impl ExistingTable {
+    /// Opens the table in a directory, or at an address of an object store. `root` is the workspace. Set `interrupt` to stop a long task.
+    ///
+    /// # Errors
+    /// When there is no table, or its log cannot be read.
+    pub fn open(
+        root: &Path,
+        table: &Path,
+        interrupt: Arc<AtomicBool>,
+    ) -> Result<Self, StorageError> {
+        let root = root
+            .canonicalize()
+            .map_err(StorageError::io("read", root))?;
+        let path = match address(table) {
+            Some(_) => table.to_owned(),
+            None => table
+                .canonicalize()
+                .map_err(StorageError::io("read", table))?,
+        };
+        let shown = display_path(&root, &path);
+        let failed = StorageError::engine(format!("cannot read the table `{shown}`"));
+        let found = match block_on(ACCESS, load(&path))? {
+            Ok(Some(found)) => found,
+            Ok(None) => return Err(failed("there is no Delta table".to_owned())),
+            Err(error) => {
+                return Err(io_error(&error)
+                    .map_or_else(|| failed(message(&error)), StorageError::io("read", &path)));
+            }
+        };
+        let state = found.snapshot().map_err(StorageError::engine(ACCESS))?;
+        let table = Table {
+            sink: shown,
+            path,
+            // The task keeps all rows that it does not name.
+            mode: WriteMode::Append,
+            partitioned_by: state.metadata().partition_columns().to_vec(),
+            deletion_vectors: false,
+            time_travel: None,
+            again: false,
+            query_engine: None,
+            schema: state.schema().as_ref().clone(),
+            notes: Default::default(),
+        };
+        Ok(Self {
+            root,
+            table,
+            interrupt,
+        })
+    }
+
+    /// The newest versions, newest first. The log may not have the oldest ones any more.
+    ///
+    /// # Errors
+    /// When the log cannot be read.
+    pub fn history(&self, last: usize) -> Result<Vec<TableVersion>, StorageError> {
+        let read = async {
+            let table = self.load().await?;
+            let mut versions = Vec::new();
+            for version in (0..=table.snapshot()?.version()).rev().take(last) {
+                let Some(entry) = table.log_store().read_commit_entry(version).await? else {
+                    break;
+                };
+                versions.push(TableVersion::of(version, &entry));
+            }
+            DeltaResult::Ok(versions)
+        };
+        block_on(ACCESS, read)?.map_err(|error| self.failed(self.table.failed(error)))
+    }
+
+    /// What a task would change now. Nothing is written.
+    ///
+    /// # Errors
+    /// When the table does not allow the task.
+    pub fn preview(&self, task: Task<'_>) -> Result<TableChange, StorageError> {
+        let planned = block_on(ACCESS, async {
+            let table = self.load().await?;
+            let state = table.snapshot()?;
+            self.table.check(state).map_err(CommitError::Refused)?;
+            Ok(match task {
+                Task::Compact => compaction(state, &groups(state)),
+                Task::Widen(contract) => {
+                    let Widened {
+                        columns, groups, ..
+                    } = self.table.widened(state, contract)?;
+                    TableChange {
+                        widened: columns,
+                        ..compaction(state, &groups)
+                    }
+                }
+                Task::Vacuum(keep) => self.vacuum(&table, keep, true).await?,
+                Task::Restore(version) => {
+                    let undo = Undo::plan(&table, version).await?;
+                    let bytes = undo
+                        .removed
+                        .iter()
+                        .filter_map(|file| u64::try_from(file.size?).ok())
+                        .sum();
+                    TableChange {
+                        version: state.version(),
+                        files_removed: undo.removed.len() as u64,
+                        files_added: undo.added.len() as u64,
+                        bytes_removed: Some(bytes),
+                        undone_runs: undo.runs,
+                        ..TableChange::default()
+                    }
+                }
+            })
+        })?;
+        planned.map_err(|error| self.failed(self.table.cannot_commit(error)))
+    }
+
+    /// Does the task, and returns what has changed. If the process is killed, the next run completes or undoes the task.
+    ///
+    /// # Errors
+    /// As [`ExistingTable::preview`]. Also when a run writes to the table, or somebody else changes it at the same time.
+    pub fn carry_out(&self, task: Task<'_>) -> Result<TableChange, StorageError> {
+        self.write(task).map_err(|error| self.failed(error))
+    }
+
+    pub(super) fn claim(&self) -> Result<Staging, StorageError> {
+        self.staging(&self.table.path, Arc::clone(&self.interrupt))
+    }
+
+    /// Claims `target`, and stages files where those of the table are staged.
+    pub(super) fn staging(
+        &self,
+        target: &Path,
+        interrupt: Arc<AtomicBool>,
+    ) -> Result<Staging, StorageError> {
+        let place = if address(&self.table.path).is_some() {
+            &self.root
+        } else {
+            &self.table.path
+        };
+        Staging::open(&self.root, interrupt, Claims::default(), target, place)
+    }
+
+    fn write(&self, task: Task<'_>) -> Result<TableChange, StorageError> {
+        let mut staging = self.claim()?;
+        let change = self.preview(task)?;
+        let load = || self.table.wait(self.load());
+        let planned = match task {
+            Task::Compact | Task::Widen(_) if change.is_empty() => return Ok(change),
+            Task::Vacuum(keep) => {
+                return self
+                    .table
+                    .wait(async { self.vacuum(&self.load().await?, keep, false).await })
+                    .map(|_| change);
+            }
+            Task::Compact => {
+                let found = load()?;
+                let groups = groups(found.snapshot().map_err(|error| self.table.failed(error))?);
+                rewritten(&self.table, groups, &mut staging)?
+            }
+            Task::Widen(contract) => {
+                let found = load()?;
+                let state = found.snapshot().map_err(|error| self.table.failed(error))?;
+                let Widened { table, groups, .. } = self
+                    .table
+                    .widened(state, contract)
+                    .map_err(|error| self.table.cannot_commit(error))?;
+                rewritten(&table, groups, &mut staging)?
+            }
+            Task::Restore(version) => {
+                // If the restore then fails, these intervals only run again.
+                if let Some(first) = change.undone_runs.iter().min() {
+                    self.table.wait(position::remove_notes(&load()?, first))?;
+                }
+                Change::upkeep(
+                    &self.table,
+                    Purpose::Restore(version),
+                    Vec::new(),
+                    Default::default(),
+                )
+            }
+        };
+        self.commit(planned, staging, || Ok(change))
+    }
+
+    /// Publishes a change, and calls `then` while the table is still claimed.
+    pub(super) fn commit<T>(
+        &self,
+        change: Change,
+        staging: Staging,
+
+        then: impl FnOnce() -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        let staged = StagedUpkeep {
+            table: self.table.clone(),
+            change: Some(change),
+            staging,
+        };
+        let outputs = vec![(
+            self.table.sink.clone(),
+            journaled(super::connector::NAME, Box::new(staged)),
+        )];
+        let (outcome, journal) = publish(
+            &self.root,
+            &crate::registration::file_connectors(),
+            outputs,
+            &Batch::default(),
+            None,
+        )?;
+        let done = match outcome.unwritten.first() {
+            Some(output) => Err(StorageError::sink(
+                &self.table.sink,
+                format!("the table {}", output.reason.message().unwrap_or_default()),
+            )),
+            None => then(),
+        };
+        journal.remove();
+        done
+    }
+
+    pub(super) async fn load(&self) -> DeltaResult<DeltaTable> {
+        load(&self.table.path).await?.ok_or_else(|| {
+            deltalake_core::DeltaTableError::generic("the table does not exist any more")
+        })
+    }
+
+    /// Returns the deleted files, or those that would be deleted.
+    async fn vacuum(
+        &self,
+        table: &DeltaTable,
+        keep: Option<Duration>,
+        is_preview: bool,
+    ) -> DeltaResult<TableChange> {
+        let version = table.snapshot()?.version();
+        let files = vacuum::outdated(
+            table,
+            keep.map(|keep| std::time::Duration::from_millis(keep.ms)),
+        )
+        .await?;
+        let size = |file: &String| {
+            std::fs::metadata(self.table.path.join(file)).map_or(0, |found| found.len())
+        };
+        let bytes = address(&self.table.path)
+            .is_none()
+            .then(|| files.iter().map(size).sum());
+        let change = TableChange {
+            version,
+            files_removed: files.len() as u64,
+            bytes_removed: bytes,
+            ..TableChange::default()
+        };
+        if !is_preview {
+            vacuum::delete(table, files).await?;
+        }
+        Ok(change)
+    }
+
+    /// Says that the table is the problem, and not a sink.
+    fn failed(&self, error: StorageError) -> StorageError {
+        match error {
+            StorageError::Engine { message, .. } => StorageError::Engine {
+                context: format!("cannot change the table `{}`", self.table.sink),
+                message,
+            },
+            other => other,
+        }
+    }
+}
+
+impl TableVersion {
+    /// Reads an entry of the log. Skips what it does not know.
+    fn of(version: u64, entry: &[u8]) -> Self {
+        let mut found = Self {
+            version,
+            rows: Some(0),
+            ..Self::default()
+        };
+        for action in serde_json::Deserializer::from_slice(entry)
+            .into_iter::<Value>()
+            .map_while(Result::ok)
+        {
+            if let Some(info) = action.get("commitInfo") {
+                let text = |name| info.get(name).and_then(Value::as_str).map(str::to_owned);
+                let time = info
+                    .get("timestamp")
+                    .and_then(Value::as_i64)
+                    .and_then(chrono::DateTime::from_timestamp_millis);
+                (found.operation, found.run_id, found.written_at) =
+                    (text("operation"), text("runi.run"), time.map(rfc3339));
+            }
+            if let Some(add) = action.get("add") {
+                let stats = add
+                    .get("stats")
+                    .and_then(Value::as_str)
+                    .and_then(|stats| serde_json::from_str::<Value>(stats).ok());
+                let rows = stats.and_then(|stats| stats.get("numRecords")?.as_u64());
+                // A file that gets a deletion vector has no new rows.
+                let rows = if add.get("deletionVector").is_some_and(Value::is_object) {
+                    Some(0)
+                } else {
+                    rows
+                };
+                found.rows = found.rows.zip(rows).map(|(sum, rows)| sum + rows);
+                found.files_added += 1;
+            }
+            found.files_removed += u64::from(action.get("remove").is_some());
+        }
+        found
+    }
+}
+
+/// The change that replaces each group with one file.
+fn rewritten(
+    table: &Table,
+    groups: Vec<Vec<ListedFile>>,
+    staging: &mut Staging,
+) -> Result<Change, StorageError> {
+    let files = groups
+        .iter()
+        .map(|group| table.combine(group, Uuid::now_v7(), None, staging))
+        .collect::<Result<_, _>>()?;
+    Ok(Change::upkeep(
+        table,
+        Purpose::Compact,
+        files,
+        groups.into_iter().flatten().map(|file| file.name).collect(),
+    ))
+}
+
+fn compaction(state: &DeltaTableState, groups: &[Vec<ListedFile>]) -> TableChange {
+    let files = || groups.iter().flatten();
+    TableChange {
+        version: state.version(),
+        files_removed: files().count() as u64,
+        files_added: groups.len() as u64,
+        bytes_removed: Some(files().map(|file| file.bytes).sum()),
+        ..TableChange::default()
+    }
+}
+
+/// A commit without a run.
+#[derive(Debug)]
+struct StagedUpkeep {
+    table: Table,
+    change: Option<Change>,
+    staging: Staging,
+}
+
+impl StagedOutput<DeltaCommit> for StagedUpkeep {
+    fn published(&self) -> Published {
+        let files = self.change.iter().flat_map(|change| &change.files);
+        let (rows, bytes) = files.fold((0, 0), |(rows, bytes), file| {
+            (rows + file.rows, bytes + file.bytes)
+        });
+        Published {
+            path: self.table.path.clone(),
+            bytes,
+            digest: String::new(),
+            rows,
+        }
+    }
+
+    fn prepare(&mut self, _: &Batch) -> Result<DeltaCommit, StorageError> {
+        self.staging.prepare()?;
+        let change = self.change.take().ok_or_else(|| {
+            StorageError::bug("cannot change a table", "the change was already planned")
+        })?;
+        self.table.plan_upkeep(change, &mut self.staging)
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.staging.keep(is_needed);
+    }
+}

@@ -1,0 +1,268 @@
+//! Reads, writes and maintains Delta tables, following the
+//! [Delta transaction log protocol](https://github.com/delta-io/delta/blob/master/PROTOCOL.md).
+
+mod checkpoint;
+mod commit;
+mod compact;
+pub(crate) mod connector;
+mod data_file;
+mod deletion_vector;
+mod erase;
+mod expire;
+mod file_statistics;
+mod history;
+mod log;
+mod maintenance;
+mod old_files;
+mod parts;
+mod position;
+mod protocol;
+mod read;
+mod references;
+mod replace;
+mod restore;
+mod schema;
+mod series;
+mod sink;
+mod statistics;
+mod step;
+mod storage;
+mod vacuum;
+mod vectors;
+mod widen;
+
+pub use maintenance::{ExistingTable, TableChange, TableVersion, Task};
+
+use arrow::datatypes::FieldRef;
+use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
+use deltalake_core::kernel::transaction::PROTOCOL;
+use deltalake_core::kernel::{DataType, StructField, StructType};
+use deltalake_core::table::state::DeltaTableState;
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
+use log::{io_error, load, message};
+use protocol::WithoutInvariants;
+use runi_formats::encode::columns::schema_of;
+use runi_io::StorageError;
+use runi_io::runtime::block_on;
+use runi_io::sink::{SinkQueryEngine, SinkSpec};
+use runi_model::diagnostics::quoted_list;
+use runi_model::ir::WriteMode;
+use runi_model::scalar::Duration;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use widen::check_types;
+
+/// The context of errors that have nothing to do with the rows.
+const ACCESS: &str = "cannot access a Delta table";
+
+/// A table that a sink writes to. Its columns are compared with the table before any rows are written.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Table {
+    /// The name of the sink.
+    sink: String,
+    path: PathBuf,
+    mode: WriteMode,
+    partitioned_by: Vec<String>,
+    /// Whether the commit enables deletion vectors, unless the table has them already.
+    #[serde(default)]
+    deletion_vectors: bool,
+    /// How long the table keeps its earlier versions after the commit.
+    #[serde(default)]
+    time_travel: Option<Duration>,
+    /// Whether to add rows that the table has already.
+    #[serde(skip)]
+    again: bool,
+    #[serde(skip)]
+    query_engine: Option<Arc<dyn SinkQueryEngine>>,
+    schema: StructType,
+    /// For the log of the table.
+    notes: HashMap<String, serde_json::Value>,
+}
+
+impl Table {
+    /// Compares the columns with an existing table.
+    pub(crate) fn open(
+        spec: &SinkSpec<'_>,
+        target: &Path,
+        fields: &[FieldRef],
+    ) -> Result<Self, StorageError> {
+        let refused = |message: String| StorageError::sink(spec.name, message);
+        let schema: StructType =
+            schema_of(fields, &[])
+                .as_ref()
+                .try_into_kernel()
+                .map_err(|error| {
+                    refused(format!(
+                        "a Delta table does not support these columns: {error}"
+                    ))
+                })?;
+        if target.to_str().is_none() {
+            return Err(refused(
+                "the path of a Delta table must be UTF-8".to_owned(),
+            ));
+        }
+        let mut notes: HashMap<_, _> = spec
+            .metadata
+            .iter()
+            .map(|(key, value)| (key.clone(), value.clone().into()))
+            .collect();
+        notes.insert("runi.run".to_owned(), spec.run_id.into());
+        let table = Self {
+            sink: spec.name.to_owned(),
+            path: target.to_owned(),
+            mode: spec.mode.clone(),
+            partitioned_by: spec.partition.to_vec(),
+            deletion_vectors: spec.deletion_vectors,
+            time_travel: spec.time_travel,
+            again: spec.again,
+            query_engine: spec.query_engine.clone(),
+            schema,
+            notes,
+        };
+        let find = || table.wait(load(&table.path));
+        let found = match find()? {
+            Some(found) => found,
+            None => match storage::storage(target).check_empty() {
+                Ok(()) => return Ok(table),
+                // Another writer may have created the table just now.
+                Err(error) => find()?.ok_or(error)?,
+            },
+        };
+        let state = found.snapshot().map_err(|error| table.failed(error))?;
+        check_names(spec, &state.schema())
+            .and_then(|()| check_types(spec, fields, &state.snapshot().arrow_schema()))
+            .and_then(|()| table.check(state))
+            .map_err(refused)?;
+        Ok(table)
+    }
+
+    /// Fails if the rows cannot be written to the table.
+    fn check(&self, state: &DeltaTableState) -> Result<(), String> {
+        check_writable(state)?;
+        check_partitions(&self.partitioned_by, state.metadata().partition_columns())?;
+        self.new_schema(state).map(|_| ())
+    }
+
+    /// The columns of the table after a commit.
+    fn schema_after(&self, found: Option<&DeltaTable>) -> Result<StructType, String> {
+        let Some(state) = found.and_then(|found| found.snapshot().ok()) else {
+            return Ok(self.schema.clone());
+        };
+        Ok(self
+            .new_schema(state)?
+            .unwrap_or_else(|| state.schema().as_ref().clone()))
+    }
+
+    /// The columns of the table after a commit, if they change.
+    fn new_schema(&self, state: &DeltaTableState) -> Result<Option<StructType>, String> {
+        schema::changed(
+            &self.schema,
+            &state.schema(),
+            self.mode.keeps_rows(),
+            self.notes.contains_key(runi_io::sink::CONTRACT),
+        )
+    }
+
+    /// Waits for the library to do something with the table.
+    fn wait<T: Send>(
+        &self,
+        work: impl Future<Output = DeltaResult<T>> + Send,
+    ) -> Result<T, StorageError> {
+        block_on(ACCESS, work)?.map_err(|error| self.failed(error))
+    }
+
+    /// Reports errors of the operating system and of stores, such as a full disk, as I/O errors.
+    fn failed(&self, error: DeltaTableError) -> StorageError {
+        match io_error(&error) {
+            Some(source) => StorageError::Io {
+                action: "write",
+                path: self.path.clone(),
+                source,
+            },
+            None => StorageError::sink(&self.sink, message(&error)),
+        }
+    }
+}
+
+/// Rejects tables with features that this writer does not support.
+fn check_writable(state: &DeltaTableState) -> Result<(), String> {
+    let table = WithoutInvariants::new(state).map_err(|error| message(&error))?;
+    PROTOCOL
+        .can_write_to(&table)
+        .map_err(|error| format!("{error}; write to a new table"))?;
+    let configuration = state.metadata().configuration();
+    if let Some(key) = configuration
+        .keys()
+        .find(|key| key.starts_with("delta.constraints."))
+    {
+        return Err(format!(
+            "the table has the constraint `{key}`, which this sink cannot check"
+        ));
+    }
+    if configuration
+        .get("delta.columnMapping.mode")
+        .is_some_and(|mode| mode != "none")
+    {
+        return Err("the table uses column mapping, which is not supported".to_owned());
+    }
+    for field in state.schema().fields() {
+        if let Some(key) = ["delta.invariants", "delta.generationExpression"]
+            .iter()
+            .find(|key| has_metadata(field, key))
+        {
+            return Err(format!(
+                "column `{}` of the table has `{key}`, which this sink cannot check",
+                field.name()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a column or one of its nested fields has this key.
+fn has_metadata(field: &StructField, key: &str) -> bool {
+    fn inside(ty: &DataType, key: &str) -> bool {
+        match ty {
+            DataType::Struct(parts) => parts.fields().any(|part| has_metadata(part, key)),
+            DataType::Array(list) => inside(list.element_type(), key),
+            DataType::Map(map) => inside(map.key_type(), key) || inside(map.value_type(), key),
+            _ => false,
+        }
+    }
+    field.metadata().contains_key(key) || inside(field.data_type(), key)
+}
+
+/// Rejects a table that has a column under the old name of a field, because its rows would have null in the new column.
+fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), String> {
+    let is_old =
+        |(from, to): &&(String, String)| table.field(from).is_some() && table.field(to).is_none();
+    let Some((from, to)) = spec
+        .renamed
+        .iter()
+        .find(is_old)
+        .filter(|_| spec.mode.keeps_rows())
+    else {
+        return Ok(());
+    };
+    Err(format!(
+        "`{from}` is now `{to}`, but a Delta table cannot rename its column `{from}`; keep the old name, or write to a new table"
+    ))
+}
+
+fn check_partitions(ours: &[String], table: &[String]) -> Result<(), String> {
+    if ours == table {
+        return Ok(());
+    }
+    Err(match table {
+        [] => {
+            "the table has no partitions; remove `partition=`, or write to a new table".to_owned()
+        }
+        _ => format!(
+            "the table is partitioned by {}; write `partition=\"{}\"`",
+            quoted_list(table),
+            table.join(", ")
+        ),
+    })
+}

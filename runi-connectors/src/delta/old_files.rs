@@ -1,0 +1,345 @@
+//! The data files of a table, and their rows that have the same key as a new row.
+
+use super::Table;
+use super::data_file::NewFile;
+use super::deletion_vector::{ReadError, read_vector};
+use super::storage::storage;
+use crate::common::new_keys::{KeySet, Match, NewKeys, WantedKeys};
+use crate::common::partition::Partition;
+use arrow::array::{ArrayRef, BooleanArray, BooleanBufferBuilder, RecordBatch, new_null_array};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::{CastOptions, cast_with_options, filter_record_batch};
+use arrow::datatypes::{FieldRef, SchemaRef};
+use arrow::error::ArrowError;
+use deltalake_core::kernel::DeletionVectorDescriptor;
+use deltalake_core::table::state::DeltaTableState;
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder,
+};
+use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData};
+use rayon::prelude::*;
+use runi_formats::encode::EncodeError;
+use runi_formats::parquet::DeletedRows;
+use runi_io::StorageError;
+use runi_io::batches::batch_of;
+use runi_io::source::{DataFile, OpenFile};
+use runi_model::ir::Compression;
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The number of rows that are read at the same time.
+const BATCH_ROWS: usize = 64 * 1024;
+
+/// The keys of this number of rows fit into the cache of the processor.
+const SEARCHED_ROWS: usize = 4096;
+
+/// A file in the log of a table.
+#[derive(Debug, Clone)]
+pub(super) struct ListedFile {
+    /// The path in the table.
+    pub(super) name: String,
+    pub(super) values: HashMap<String, Option<String>>,
+    pub(super) bytes: u64,
+    pub(super) vector: Option<DeletionVectorDescriptor>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct OldFile {
+    /// The path in the table.
+    pub(super) name: String,
+    pub(super) file: DataFile,
+    pub(super) partition: Partition,
+    metadata: ArrowReaderMetadata,
+    /// The rows that are not in the table any more. They are never found.
+    pub(super) deleted: Arc<DeletedRows>,
+    /// The rows whose keys are new. `None` if there are none.
+    found: Option<BooleanBuffer>,
+    /// The keys of rows that stay, because they are newer.
+    newer: KeySet,
+}
+
+impl Table {
+    /// The files that have rows with these keys, and the keys of which the table has a newer row.
+    pub(super) fn files_with(
+        &self,
+        state: &DeltaTableState,
+        keys: &mut NewKeys,
+    ) -> Result<(Vec<OldFile>, KeySet), StorageError> {
+        let mut files = self.old_files(list(state))?;
+        while let Some(new) = keys.next_keys()? {
+            files
+                .par_iter_mut()
+                .try_for_each(|file| file.search(&self.sink, keys, &new))?;
+        }
+        let newer = files
+            .iter_mut()
+            .flat_map(|file| std::mem::take(&mut file.newer))
+            .collect();
+        files.retain(|file| file.found.is_some());
+        Ok((files, newer))
+    }
+
+    /// Opens files of the table.
+    pub(super) fn old_files(&self, files: Vec<ListedFile>) -> Result<Vec<OldFile>, StorageError> {
+        let open = |ListedFile {
+                        name,
+                        values,
+                        bytes,
+                        vector,
+                    }: ListedFile| {
+            let partition = Partition(
+                self.partitioned_by
+                    .iter()
+                    .map(|name| (name.clone(), values.get(name).cloned().flatten()))
+                    .collect(),
+            );
+            let file = storage(&self.path).open(&name, bytes)?;
+            let file = OldFile {
+                partition,
+                ..OldFile::new(&self.sink, name, file)?
+            };
+            let Some(vector) = vector else {
+                return Ok(file);
+            };
+            match read_vector(&vector, file.metadata().num_rows(), |name, bytes| {
+                storage(&self.path).open(name, bytes)
+            }) {
+                Ok(deleted) => Ok(OldFile {
+                    deleted: Arc::new(deleted),
+                    ..file
+                }),
+                Err(ReadError::Invalid(why)) => Err(StorageError::sink(
+                    &self.sink,
+                    format!("the deletion vector of `{}` {why}", file.name),
+                )),
+                Err(ReadError::Engine(error)) => Err(error),
+            }
+        };
+        files.into_par_iter().map(open).collect()
+    }
+}
+
+/// The files of the newest version.
+pub(super) fn list(state: &DeltaTableState) -> Vec<ListedFile> {
+    let log = state.log_data();
+    let listed = log.iter().map(|file| ListedFile {
+        name: file.path().into_owned(),
+        values: file.partition_values_map(),
+        bytes: u64::try_from(file.size()).unwrap_or(0),
+        vector: file.deletion_vector_descriptor(),
+    });
+    listed.collect()
+}
+
+impl OldFile {
+    fn new(sink: &str, name: String, file: DataFile) -> Result<Self, StorageError> {
+        // The types of the table count, not those that the writer of the file has noted.
+        let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+        let metadata = ArrowReaderMetadata::load(&file.open()?, options)
+            .and_then(runi_formats::parquet::int96::in_microseconds);
+        let metadata = metadata.map_err(|error| EncodeError::from(error).at(sink, file.path()))?;
+        Ok(Self {
+            name,
+            file,
+            partition: Partition::default(),
+            metadata,
+            deleted: Arc::default(),
+            found: None,
+            newer: KeySet::default(),
+        })
+    }
+
+    /// The columns of the file.
+    pub(super) fn schema(&self) -> SchemaRef {
+        Arc::clone(self.metadata.schema())
+    }
+
+    pub(super) fn metadata(&self) -> &FileMetaData {
+        self.metadata.metadata().file_metadata()
+    }
+
+    /// The number of its rows, including the deleted ones.
+    pub(super) fn stored_rows(&self) -> usize {
+        usize::try_from(self.metadata().num_rows()).unwrap_or(0)
+    }
+
+    pub(super) fn deleted_or_found(&self) -> DeletedRows {
+        self.found.as_ref().map_or_else(
+            || self.deleted.as_ref().clone(),
+            |found| self.deleted.with(found),
+        )
+    }
+
+    /// How the columns of its first row group are stored.
+    pub(super) fn first_columns(&self) -> &[ColumnChunkMetaData] {
+        self.metadata
+            .metadata()
+            .row_groups()
+            .first()
+            .map_or(&[], |group| group.columns())
+    }
+
+    /// The same file, of which these rows were found.
+    pub(super) fn with_found(self, found: BooleanBuffer) -> Self {
+        Self {
+            found: Some(found),
+            ..self
+        }
+    }
+
+    /// A staged file. None of its rows were searched yet.
+    pub(super) fn staged(sink: &str, file: &NewFile) -> Result<Self, StorageError> {
+        Ok(Self {
+            partition: file.partition.clone(),
+            ..Self::new(
+                sink,
+                String::new(),
+                DataFile::at(&file.staged, Compression::None)?,
+            )?
+        })
+    }
+
+    /// A staged file, of which all rows are new.
+    pub(super) fn of_new_rows(sink: &str, path: &Path) -> Result<Self, StorageError> {
+        let file = Self::new(sink, String::new(), DataFile::at(path, Compression::None)?)?;
+        Ok(Self {
+            found: Some(BooleanBuffer::new_set(file.stored_rows())),
+            ..file
+        })
+    }
+
+    fn open(&self) -> Result<ParquetRecordBatchReaderBuilder<OpenFile>, EncodeError> {
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(
+            self.file.try_open()?,
+            self.metadata.clone(),
+        );
+        Ok(builder.with_batch_size(BATCH_ROWS))
+    }
+
+    /// Marks the rows that have one of the `new` keys.
+    pub(super) fn search(
+        &mut self,
+        sink: &str,
+        keys: &NewKeys,
+        new: &WantedKeys,
+    ) -> Result<(), StorageError> {
+        let path = self.file.path().to_owned();
+        let failed = |error: EncodeError| error.at(sink, &path);
+        let stored = self.metadata.parquet_schema().root_schema().get_fields();
+        let is_known = |name: &&String| {
+            stored.iter().any(|column| column.name() == *name) || self.partition.has(name)
+        };
+        if !keys.names().iter().all(|name| is_known(&name)) {
+            // The file is older than a column of the key, which is null in all of its rows.
+            return Ok(());
+        }
+        let read = stored
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| {
+                keys.fields()
+                    .iter()
+                    .any(|field| field.name() == column.name())
+            })
+            .map(|(at, _)| at);
+        let builder = self.open().map_err(failed)?.with_batch_size(SEARCHED_ROWS);
+        let mask = ProjectionMask::roots(builder.parquet_schema(), read);
+        let mut found = BooleanBufferBuilder::new(self.stored_rows());
+        for batch in builder
+            .with_projection(mask)
+            .build()
+            .map_err(EncodeError::from)
+            .map_err(failed)?
+        {
+            let batch = batch.map_err(EncodeError::from).map_err(failed)?;
+            let columns = keys
+                .fields()
+                .iter()
+                .map(|field| self.column(&batch, field))
+                .collect::<Result<Vec<_>, _>>();
+            let (columns, first) = (
+                columns.map_err(EncodeError::from).map_err(failed)?,
+                found.len(),
+            );
+            found.append_n(batch.num_rows(), false);
+            for Match { row, key, is_newer } in keys.find(new, &columns)? {
+                match (self.deleted.contains(first + row), is_newer) {
+                    (true, _) => {}
+                    (false, true) => _ = self.newer.insert(key, u64::MAX),
+                    (false, false) => found.set_bit(first + row, true),
+                }
+            }
+        }
+        let found = found.finish();
+        if found.count_set_bits() > 0 {
+            self.found = Some(
+                self.found
+                    .take()
+                    .map_or(found.clone(), |earlier| &earlier | &found),
+            );
+        }
+        Ok(())
+    }
+
+    /// The number of rows that have new keys, or those that have none.
+    pub(super) fn count(&self, has_new_key: bool) -> usize {
+        let found = self.found.as_ref().map_or(0, BooleanBuffer::count_set_bits);
+        if has_new_key {
+            found
+        } else {
+            self.stored_rows()
+                .saturating_sub(found + self.deleted.count())
+        }
+    }
+
+    /// The rows that have new keys, or those that have none, with the columns of `schema`.
+    pub(super) fn rows(
+        &self,
+        has_new_key: bool,
+        schema: SchemaRef,
+    ) -> Result<impl Iterator<Item = Result<RecordBatch, EncodeError>> + use<>, EncodeError> {
+        let (found, reader, file) = (self.found.clone(), self.open()?.build()?, self.clone());
+        let mut first = 0;
+        Ok(reader.map(move |batch| {
+            let batch = batch?;
+            let found = found.as_ref().map_or_else(
+                || BooleanBuffer::new_unset(batch.num_rows()),
+                |found| found.slice(first, batch.num_rows()),
+            );
+            let wanted = if has_new_key {
+                found
+            } else {
+                &!&found & &file.deleted.kept(first..first + batch.num_rows())
+            };
+            first += batch.num_rows();
+            let batch = filter_record_batch(&batch, &BooleanArray::new(wanted, None))?;
+            let columns = schema
+                .fields()
+                .iter()
+                .map(|field| file.column(&batch, field))
+                .collect::<Result<_, _>>()?;
+            Ok(batch_of(Arc::clone(&schema), columns, batch.num_rows())?)
+        }))
+    }
+
+    /// A column in the type of the table. It is null if the file is older than the column.
+    fn column(&self, batch: &RecordBatch, field: &FieldRef) -> Result<ArrayRef, ArrowError> {
+        match batch.column_by_name(field.name()) {
+            Some(column) if column.data_type() == field.data_type() => Ok(Arc::clone(column)),
+            Some(column) => cast_with_options(
+                column,
+                field.data_type(),
+                &CastOptions {
+                    safe: false,
+                    ..CastOptions::default()
+                },
+            ),
+            None => self
+                .partition
+                .column(field, batch.num_rows())
+                .unwrap_or_else(|| Ok(new_null_array(field.data_type(), batch.num_rows()))),
+        }
+    }
+}

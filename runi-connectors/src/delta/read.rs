@@ -1,0 +1,368 @@
+//! Reads Delta tables. The log of a table lists its Parquet files, which are then read like all Parquet files.
+
+use super::deletion_vector::{ReadError, read_vector};
+use super::file_statistics::FileStatistics;
+use super::log::io_error;
+use crate::object::table_file;
+use arrow::datatypes::{Schema, SchemaRef};
+use deltalake_core::kernel::{Action, DeletionVectorDescriptor, LogicalFileView};
+use deltalake_core::{DeltaTable, DeltaTableError};
+use object_store::ObjectStoreExt;
+use runi_formats::parquet::{DeletedRows, ParquetFile, ParquetReader, TableName, footer};
+use runi_formats::typed::{Fields, Layout};
+use runi_io::StorageError;
+use runi_io::runtime::block_on;
+use runi_io::source::local::{check_inside, display_path, no_input, resolve};
+use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec, drift};
+use runi_model::ir::scheme;
+use std::collections::HashMap;
+use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// The newest version of a table.
+struct Log {
+    version: u64,
+    schema: SchemaRef,
+    /// The files of this version, sorted by path.
+    files: Vec<ActiveFile>,
+    column_mapping: bool,
+    /// Why the log does not tell which rows are new, as a phrase. `None` if it does, or if all rows are wanted.
+    no_new_rows: Option<String>,
+}
+
+struct ActiveFile {
+    path: String,
+    bytes: u64,
+    partition: HashMap<String, Option<String>>,
+    /// As JSON. Only if some rows are not needed.
+    statistics: Option<String>,
+    vector: Option<DeletionVectorDescriptor>,
+}
+
+struct Table {
+    /// The path for messages.
+    shown: String,
+    root: PathBuf,
+    log: Log,
+}
+
+/// Opens the newest version of a table.
+///
+/// # Errors
+/// Fails if the table is missing or damaged, if it uses column mapping, or if the contract does not allow its drift.
+pub(crate) fn open(
+    spec: &SourceSpec<'_>,
+    options: &ReadOptions,
+) -> Result<OpenSource, StorageError> {
+    let Table { shown, root, log } = table(spec)?;
+    if let Some(contract) = spec
+        .contract
+        .filter(|_| spec.read_before.is_some() && log.files.is_empty())
+    {
+        return Ok(OpenSource::empty(contract));
+    }
+    let (fields, drift) = Fields::new(spec, &shown, &log.schema)?;
+    let drift = drift::check(spec, drift)?;
+    let mut parts = Vec::new();
+    for active in log
+        .files
+        .into_iter()
+        .filter(|active| active.is_needed(spec, &fields, &log.schema))
+    {
+        let file = data_file(spec, &root, &shown, &active.path, active.bytes)?;
+        let metadata = footer(spec, &file)?;
+        let layout = Layout::new(&fields, metadata.schema(), &active.partition)?;
+        let open = |path: &str, bytes| data_file(spec, &root, &shown, path, bytes);
+        let deleted = match active.vector.map(|vector| {
+            read_vector(
+                &vector,
+                metadata.metadata().file_metadata().num_rows(),
+                open,
+            )
+        }) {
+            None => DeletedRows::default(),
+            Some(Ok(deleted)) => deleted,
+            Some(Err(ReadError::Invalid(why))) => {
+                return Err(spec.bad_input(&file.name, format!("has a deletion vector that {why}")));
+            }
+            Some(Err(ReadError::Engine(error))) => return Err(error),
+        };
+        parts.push(ParquetFile {
+            deleted,
+            ..ParquetFile::new(spec, file, metadata, layout)
+        });
+    }
+    let reader = ParquetReader::new(
+        parts,
+        options.rows_for(&fields.schema),
+        Some(TableName {
+            shown,
+            version: log.version,
+        }),
+    );
+    Ok(OpenSource {
+        schema: fields.schema,
+        drift,
+        rows: Some(reader.rows),
+        reader: Box::new(reader),
+    })
+}
+
+/// The data files of the newest version. `None` if some of their rows are deleted.
+///
+/// # Errors
+/// As [`open`], except for drift.
+pub(crate) fn list_files(spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {
+    let Table { shown, root, log } = table(spec)?;
+    let file = |active: &ActiveFile| {
+        active
+            .vector
+            .is_none()
+            .then(|| data_file(spec, &root, &shown, &active.path, active.bytes))
+            .transpose()
+    };
+    log.files.iter().map(file).collect()
+}
+
+/// Finds the table, reads its log and rejects unsupported features.
+fn table(spec: &SourceSpec<'_>) -> Result<Table, StorageError> {
+    let root = match scheme(&spec.location.path) {
+        Some(_) => PathBuf::from(&spec.location.path),
+        None => local_table(spec)?,
+    };
+    let shown = display_path(spec.root, &root);
+    let bad = |message: String| spec.bad_input(&shown, message);
+    let since = spec.read_before.and_then(|before| before.version(&shown));
+    let log = match block_on(
+        "cannot access a Delta table",
+        read_log(&root, since, !spec.needed.is_empty()),
+    )? {
+        Ok(Some(log)) => log,
+        Ok(None) if runi_io::path::address(&root).is_some() => return Err(no_input(spec)),
+        Ok(None) => {
+            return Err(bad(
+                "cannot be read as a Delta table: its log is empty".to_owned()
+            ));
+        }
+        Err(error) => {
+            let damaged = || {
+                bad(format!(
+                    "cannot be read as a Delta table: {}",
+                    super::log::message(&error)
+                ))
+            };
+            return Err(io_error(&error).map_or_else(damaged, StorageError::io("read", &shown)));
+        }
+    };
+    if let Some(why) = log.no_new_rows {
+        return Err(bad(format!(
+            "{why}, so its new rows cannot be told apart; name a column that tells how new a row is, such as `since=updated_at`, or empty \
+             the target and read everything with `--rerun`"
+        )));
+    }
+    if log.column_mapping {
+        return Err(bad(
+            "uses column mapping, which is not supported; copy the data to a table without it"
+                .to_owned(),
+        ));
+    }
+    Ok(Table { shown, root, log })
+}
+
+/// The directory of a table, without links.
+fn local_table(spec: &SourceSpec<'_>) -> Result<PathBuf, StorageError> {
+    let root = resolve(spec)?;
+    if !root.is_dir() {
+        return Err(no_input(spec));
+    }
+    check_inside(spec, &root)?;
+    if !root.join("_delta_log").is_dir() {
+        let shown = display_path(spec.root, &root);
+        return Err(spec.bad_input(&shown, "is not a Delta table: it has no `_delta_log`"));
+    }
+    root.canonicalize().map_err(StorageError::io("read", &root))
+}
+
+/// A file of the log. It must be inside the directory of the table.
+fn data_file(
+    spec: &SourceSpec<'_>,
+    root: &Path,
+    shown: &str,
+    path: &str,
+    bytes: u64,
+) -> Result<DataFile, StorageError> {
+    let relative = Path::new(path);
+    if !relative
+        .components()
+        .all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
+    {
+        return Err(spec.bad_input(
+            shown,
+            format!("refers to the file `{path}`, which is outside of the table"),
+        ));
+    }
+    match runi_io::path::address(root) {
+        Some(address) => table_file(address, path, bytes),
+        None => runi_io::source::local::data_file(spec, root.join(relative)),
+    }
+}
+
+impl ActiveFile {
+    fn new(
+        path: String,
+        bytes: i64,
+        partition: HashMap<String, Option<String>>,
+        statistics: Option<String>,
+        vector: Option<DeletionVectorDescriptor>,
+    ) -> Self {
+        // The protocol says that an empty text is null.
+        let partition = partition
+            .into_iter()
+            .map(|(name, value)| (name, value.filter(|value| !value.is_empty())))
+            .collect();
+        Self {
+            path,
+            bytes: u64::try_from(bytes).unwrap_or(0),
+            partition,
+            statistics,
+            vector,
+        }
+    }
+
+    /// Whether the scenario may need rows of this file. `table` has the columns of the table.
+    fn is_needed(&self, spec: &SourceSpec<'_>, fields: &Fields, table: &Schema) -> bool {
+        if !spec.needs(&self.partition) {
+            return false;
+        }
+        let statistics = FileStatistics::new(self.statistics.as_deref());
+        spec.needed_of_files().all(|comparison| {
+            let index = fields.schema.index_of(&comparison.column).ok();
+            let name = index.and_then(|index| fields.columns.get(index)?.as_deref());
+            let column = name.and_then(|name| table.field_with_name(name).ok());
+            column.is_none_or(|column| {
+                statistics.allow(comparison, column.name(), column.data_type())
+            })
+        })
+    }
+}
+
+/// The files that were added after the version `since`, which a run has read that `ended` then. The error is a phrase that says why they are
+/// unknown.
+async fn new_files(
+    table: &DeltaTable,
+    since: u64,
+    ended: SystemTime,
+) -> Result<Result<Vec<ActiveFile>, String>, DeltaTableError> {
+    let newest = table.snapshot()?.version();
+    if newest < since {
+        return Ok(Err(format!(
+            "is at version {newest}, but an earlier run has read version {since}"
+        )));
+    }
+    let mut files = Vec::new();
+    for version in since..=newest {
+        let Some(entry) = table.log_store().read_commit_entry(version).await? else {
+            if version == since {
+                continue;
+            }
+            return Ok(Err(format!(
+                "no longer has version {version} in its log, so its sink may need a longer `time_travel=`"
+            )));
+        };
+        for action in serde_json::Deserializer::from_slice(&entry).into_iter::<Action>() {
+            match action.map_err(|error| {
+                DeltaTableError::generic(format!("cannot read version {version}: {error}"))
+            })? {
+                Action::CommitInfo(info) if version == since => {
+                    let written_at = info
+                        .timestamp
+                        .and_then(|at| u64::try_from(at).ok())
+                        .map(Duration::from_millis);
+                    if written_at.is_some_and(|at| SystemTime::UNIX_EPOCH + at > ended) {
+                        return Ok(Err(
+                            "was created again after an earlier run has read it".to_owned()
+                        ));
+                    }
+                }
+                _ if version == since => {}
+                Action::Remove(file) if file.data_change => {
+                    return Ok(Err(format!(
+                        "has changed or deleted rows in version {version}"
+                    )));
+                }
+                Action::Remove(file)
+                    if files.iter().any(|new: &ActiveFile| new.path == file.path) =>
+                {
+                    let found = table
+                        .log_store()
+                        .object_store(None)
+                        .head(&object_store::path::Path::parse(&file.path)?)
+                        .await;
+                    if matches!(found, Err(object_store::Error::NotFound { .. })) {
+                        return Ok(Err(format!(
+                            "has combined files in version {version}, and a vacuum has deleted them before this scenario read them"
+                        )));
+                    }
+                }
+                // Files that only combine others have no new rows.
+                Action::Add(file) if file.data_change => {
+                    files.push(ActiveFile::new(
+                        file.path,
+                        file.size,
+                        file.partition_values,
+                        file.stats,
+                        file.deletion_vector,
+                    ));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(Ok(files))
+}
+
+/// Reads the log of a table, and returns `None` if there is none. With `since`, the log only has the files that were added after this version.
+async fn read_log(
+    root: &Path,
+    since: Option<(u64, SystemTime)>,
+    with_statistics: bool,
+) -> Result<Option<Log>, DeltaTableError> {
+    let Some(table) = super::log::load(root).await? else {
+        return Ok(None);
+    };
+    let state = table.snapshot()?;
+    let (new, no_new_rows) = match since {
+        Some((since, ended)) => match new_files(&table, since, ended).await? {
+            Ok(files) => (Some(files), None),
+            Err(why) => (None, Some(why)),
+        },
+        None => (None, None),
+    };
+    let all = || {
+        let files = state.log_data();
+        let file = |file: LogicalFileView| {
+            let statistics = if with_statistics { file.stats() } else { None };
+            ActiveFile::new(
+                file.path().into_owned(),
+                file.size(),
+                file.partition_values_map(),
+                statistics,
+                file.deletion_vector_descriptor(),
+            )
+        };
+        files.iter().map(file).collect()
+    };
+    let mut files: Vec<ActiveFile> = new.unwrap_or_else(all);
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    let mapping = state
+        .metadata()
+        .configuration()
+        .get("delta.columnMapping.mode");
+    Ok(Some(Log {
+        version: state.version(),
+        schema: state.snapshot().arrow_schema(),
+        files,
+        column_mapping: mapping.is_some_and(|mode| mode != "none"),
+        no_new_rows,
+    }))
+}

@@ -1,0 +1,312 @@
+//! Publishes a commit: moves its rows into the table, and creates the next entry of the log, if this entry does not exist yet.
+
+use super::checkpoint::Checkpoints;
+use super::commit::{Change, CommitError, Entry};
+use super::connector::DeltaCommit;
+use super::data_file::NewFile;
+use super::log::load;
+use super::storage::{EntryId, Placed, Storage, UploadedFiles, storage};
+use super::{ACCESS, Table};
+use crate::common::new_keys::NewKeys;
+use crate::common::staging::Staging;
+use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
+use runi_io::StorageError;
+use runi_io::path::relocate;
+use runi_io::runtime::block_on;
+use runi_io::sink::{Batch, Ending};
+use runi_io::temp::{self, TRIES, create_in};
+use runi_model::record::NotWritten;
+use serde::{Deserialize, Serialize};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// A commit whose files are complete, and only have to be moved.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TableStep {
+    change: Change,
+    /// The staged entry for the log.
+    entry: PathBuf,
+    version: u64,
+    /// The entry of the version before.
+    previous: Option<EntryId>,
+    checkpoint_interval: u64,
+    /// The last commit of this sink before this one.
+    before: Option<i64>,
+}
+
+const CHANGED: &str = "was not written: somebody else changed it while the run published";
+
+/// The state of a table whose next entry was created by somebody else, perhaps by this commit itself.
+enum Found {
+    /// With the version of the commit.
+    Committed(u64),
+    /// A phrase that continues the sentence after the path of the table.
+    Refused(String),
+    /// Somebody deleted the rows.
+    Deleted,
+    Next(Entry),
+}
+
+impl Table {
+    /// Plans a commit of new files, and stages its entry for the log.
+    pub(super) fn plan(
+        &self,
+        files: Vec<NewFile>,
+        batch: &Batch,
+        keys: Option<&mut NewKeys>,
+        staging: &mut Staging,
+    ) -> Result<DeltaCommit, StorageError> {
+        if files.iter().any(|file| !file.staged.exists()) {
+            return Err(StorageError::io("write", &self.path)(
+                io::ErrorKind::NotFound.into(),
+            ));
+        }
+        let mut change = Change::new(self, batch, files);
+        let planned = block_on(ACCESS, change.plan(batch, keys, staging))?;
+        match planned.map_err(|error| self.cannot_commit(error))? {
+            Some((entry, before)) => self.stage(change, entry, before, staging),
+            None => Ok(DeltaCommit::Unchanged),
+        }
+    }
+
+    /// Plans a commit that only looks after the table.
+    pub(super) fn plan_upkeep(
+        &self,
+        change: Change,
+        staging: &mut Staging,
+    ) -> Result<DeltaCommit, StorageError> {
+        let planned = block_on(ACCESS, async {
+            let found = load(&self.path).await?;
+            let before = match &found {
+                Some(found) => change.marks.last_commit(found).await?,
+                None => None,
+            };
+            Ok((change.entry(found.as_ref()).await?, before))
+        })?;
+        let (entry, before) = planned.map_err(|error| self.cannot_commit(error))?;
+        self.stage(change, entry, before, staging)
+    }
+
+    pub(super) fn cannot_commit(&self, error: CommitError) -> StorageError {
+        match error {
+            CommitError::Refused(why) => StorageError::sink(&self.sink, why),
+            CommitError::Library(error) => self.failed(error),
+            CommitError::Engine(error) => error,
+        }
+    }
+
+    fn stage(
+        &self,
+        change: Change,
+        entry: Entry,
+        before: Option<i64>,
+        staging: &mut Staging,
+    ) -> Result<DeltaCommit, StorageError> {
+        let (path, file) = staging.create()?;
+        write_synced(file, &entry.text).map_err(StorageError::io("write", &self.path))?;
+        let (storage, files) = (storage(&self.path), change.placed());
+        if runi_io::path::address(&self.path).is_some() {
+            staging.uploaded(Box::new(UploadedFiles {
+                table: self.path.clone(),
+                files: files.clone(),
+            }));
+        }
+        storage.prepare(&path, &files)?;
+        let Entry {
+            version,
+            checkpoint_interval,
+            ..
+        } = entry;
+        let previous = entry_before(&*storage, version)?;
+        Ok(DeltaCommit::Table(Box::new(TableStep {
+            change,
+            entry: path,
+            version,
+            previous,
+            checkpoint_interval,
+            before,
+        })))
+    }
+}
+
+fn entry_before(storage: &dyn Storage, version: u64) -> Result<Option<EntryId>, StorageError> {
+    version
+        .checked_sub(1)
+        .map_or(Ok(None), |previous| storage.entry(previous))
+}
+
+pub(super) fn write_synced(mut file: File, text: &[u8]) -> io::Result<()> {
+    file.write_all(text)?;
+    file.sync_all()
+}
+
+impl TableStep {
+    pub(crate) fn table(&self) -> &Path {
+        &self.change.table.path
+    }
+
+    /// The staged files.
+    pub(crate) fn staged(&self) -> Vec<PathBuf> {
+        self.change
+            .placed()
+            .into_iter()
+            .map(|(staged, _)| staged)
+            .chain([self.entry.clone()])
+            .collect()
+    }
+
+    /// Adapts the paths after the workspace was moved. On another disk, its files are copies.
+    pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
+        let Change {
+            files,
+            table,
+            position,
+            vectors,
+            ..
+        } = &mut self.change;
+        let position = position.iter_mut().map(|position| &mut position.staged);
+        let vectors = vectors.file.iter_mut().map(|(staged, _)| staged);
+        for path in files
+            .iter_mut()
+            .map(|file| &mut file.staged)
+            .chain(position)
+            .chain(vectors)
+            .chain([&mut self.entry, &mut table.path])
+        {
+            relocate(path, from, to);
+        }
+        if let Some(EntryId::File(previous)) = &mut self.previous
+            && let Some(EntryId::File(found)) = entry_before(&*storage(&table.path), self.version)?
+        {
+            previous.follow(Some(found));
+        }
+        Ok(())
+    }
+
+    /// Adds the commit to the log, unless this has already been done, or the table does not accept it any more.
+    pub(crate) fn publish(&self) -> Result<Ending, StorageError> {
+        let (storage, files) = (storage(self.table()), self.change.placed());
+        let (mut version, mut is_next) = (self.version, self.follows_the_log(&*storage)?);
+        for _ in 0..TRIES {
+            if is_next && storage.place(&files)? && storage.commit(version, &self.entry, &files)? {
+                return self.complete(&*storage, version);
+            }
+            let looked = block_on(ACCESS, self.look(&files))?;
+            match looked.map_err(|error| self.change.table.failed(error))? {
+                Found::Committed(version) => return self.complete(&*storage, version),
+                Found::Refused(why) => {
+                    storage.withdraw(&files)?;
+                    return Ok(Ending::refused(why));
+                }
+                Found::Deleted => {
+                    storage.withdraw(&files)?;
+                    return Ok(Ending::NotWritten(NotWritten::Deleted));
+                }
+                Found::Next(entry) => {
+                    storage.create_log()?;
+                    temp::remove(&self.entry)?;
+                    // Staged files are in a hidden directory of their place.
+                    let place = self.entry.ancestors().nth(2).unwrap_or(self.table());
+                    create_in(place, |_| {
+                        OpenOptions::new()
+                            .create_new(true)
+                            .write(true)
+                            .open(&self.entry)
+                    })
+                    .and_then(|file| write_synced(file, &entry.text))
+                    .map_err(StorageError::io("write", self.table()))?;
+                    (version, is_next) = (entry.version, true);
+                }
+            }
+        }
+        let busy = io::Error::new(
+            io::ErrorKind::ResourceBusy,
+            "other programs change the table all the time",
+        );
+        Err(StorageError::io("write", self.table())(busy))
+    }
+
+    /// Whether the table is as it was when the commit was planned.
+    fn follows_the_log(&self, storage: &dyn Storage) -> Result<bool, StorageError> {
+        if self.version == 0 {
+            storage.is_new()
+        } else {
+            Ok(entry_before(storage, self.version)? == self.previous)
+        }
+    }
+
+    /// Syncs the commit with this version, and creates a checkpoint if it is time for one. The commit is valid without a checkpoint, so
+    /// errors of the checkpoint are only logged.
+    fn complete(&self, storage: &dyn Storage, version: u64) -> Result<Ending, StorageError> {
+        storage.sync(version)?;
+        let checkpoints = Checkpoints {
+            interval: self.checkpoint_interval,
+            is_stream: self.change.is_stream,
+        };
+        if checkpoints.is_due(version) {
+            let created = block_on(ACCESS, checkpoints.create(self.table(), version));
+            let created = created
+                .and_then(|created| created.map_err(|error| self.change.table.failed(error)));
+            if let Err(error) = created.and_then(|()| storage.remove_parts(version)) {
+                tracing::warn!(table = %self.table().display(), %error, "cannot write a checkpoint");
+            }
+        }
+        Ok(Ending::Published)
+    }
+
+    async fn look(&self, files: &[Placed]) -> DeltaResult<Found> {
+        let Change { table, marks, .. } = &self.change;
+        let found = load(&table.path).await?;
+        let last = match &found {
+            Some(found) => marks.last_commit(found).await?,
+            None => None,
+        };
+        let next = found
+            .as_ref()
+            .and_then(DeltaTable::version)
+            .map_or(0, |version| version + 1);
+        if let Some(version) = self
+            .committed(found.as_ref(), next)
+            .await?
+            .or(marks.are_of(last).then_some(self.version))
+        {
+            return Ok(Found::Committed(version));
+        }
+        let storage = storage(&table.path);
+        let is_lost =
+            |(staged, name): &Placed| !staged.exists() && !storage.has(name).unwrap_or(true);
+        let is_unchanged = next == self.version && self.follows_the_log(&*storage).unwrap_or(false);
+        Ok(if files.iter().any(is_lost) {
+            Found::Deleted
+        } else if last != self.before || (self.change.needs_same_version() && !is_unchanged) {
+            Found::Refused(CHANGED.to_owned())
+        } else {
+            match self.change.entry(found.as_ref()).await {
+                Ok(entry) => Found::Next(entry),
+                // The reason would be that somebody else has rewritten the table, but this has just happened.
+                Err(CommitError::Refused(_)) if self.change.replaces_rows() => {
+                    Found::Refused(CHANGED.to_owned())
+                }
+                Err(CommitError::Refused(why)) => Found::Refused(format!("was not written: {why}")),
+                Err(CommitError::Library(error)) => return Err(error),
+                Err(CommitError::Engine(error)) => {
+                    return Err(DeltaTableError::generic(error.to_string()));
+                }
+            }
+        })
+    }
+
+    /// The version of this commit, if its entry is still in the log. Somebody else may have added others since.
+    async fn committed(&self, found: Option<&DeltaTable>, next: u64) -> DeltaResult<Option<u64>> {
+        let Some(found) = found else { return Ok(None) };
+        for version in self.version..next {
+            let entry = found.log_store().read_commit_entry(version).await?;
+            if entry.is_some_and(|entry| self.change.marks.are_in(&String::from_utf8_lossy(&entry)))
+            {
+                return Ok(Some(version));
+            }
+        }
+        Ok(None)
+    }
+}

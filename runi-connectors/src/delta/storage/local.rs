@@ -1,0 +1,155 @@
+//! Tables on the local disk. A commit is a hard link, so that two writers cannot make the same one.
+
+use super::{EntryId, Placed, Storage, not_empty};
+use crate::delta::data_file::file_id;
+use runi_io::connector::NOTES;
+use runi_io::path::{FileId, sync_directory, sync_parent};
+use runi_io::source::DataFile;
+use runi_io::temp::{self, DIRECTORY};
+use runi_io::{StorageError, if_found};
+use runi_model::ir::Compression;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug)]
+pub(super) struct Directory<'a>(pub(super) &'a Path);
+
+impl Directory<'_> {
+    fn log(&self) -> PathBuf {
+        self.0.join("_delta_log")
+    }
+
+    fn log_entry(&self, version: u64) -> PathBuf {
+        self.log().join(format!("{version:020}.json"))
+    }
+}
+
+fn is_empty(directory: &Path) -> bool {
+    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
+}
+
+impl Storage for Directory<'_> {
+    fn check_empty(&self) -> Result<(), StorageError> {
+        for entry in std::fs::read_dir(self.0).map_err(StorageError::io("read", self.0))? {
+            let name = entry.map_err(StorageError::io("read", self.0))?.file_name();
+            let name = name.to_string_lossy();
+            // A first run creates an empty log, and then moves its files here. It may have been killed before its commit.
+            let is_own = name == "_delta_log" || file_id(&name).is_some() || name.contains('=');
+            let ignored = name == DIRECTORY || name == NOTES || is_own && is_empty(&self.log());
+            if !ignored {
+                return Err(not_empty(self.0, &name));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_new(&self) -> Result<bool, StorageError> {
+        Ok(is_empty(&self.log()))
+    }
+
+    fn entry(&self, version: u64) -> Result<Option<EntryId>, StorageError> {
+        Ok(FileId::of(&self.log_entry(version))?.map(EntryId::File))
+    }
+
+    fn create_log(&self) -> Result<(), StorageError> {
+        std::fs::create_dir_all(self.log()).map_err(StorageError::io("create", self.log()))
+    }
+
+    fn prepare(&self, entry: &Path, _: &[Placed]) -> Result<(), StorageError> {
+        self.create_log()?;
+        #[cfg(unix)]
+        crate::local::permissions::check_create(entry, &self.log())?;
+        Ok(())
+    }
+
+    fn open(&self, name: &str, _: u64) -> Result<DataFile, StorageError> {
+        DataFile::at(&self.0.join(name), Compression::None)
+    }
+
+    fn has(&self, name: &str) -> Result<bool, StorageError> {
+        Ok(self.0.join(name).exists())
+    }
+
+    fn place(&self, files: &[Placed]) -> Result<bool, StorageError> {
+        for (staged, name) in files {
+            let data_file = self.0.join(name);
+            let directory = data_file.parent().unwrap_or(&data_file);
+            std::fs::create_dir_all(directory).map_err(StorageError::io("create", directory))?;
+            match std::fs::rename(staged, &data_file) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(StorageError::io("rename", data_file)(error));
+                }
+                Err(_) if !data_file.exists() => return Ok(false),
+                _ => {}
+            }
+        }
+        Ok(true)
+    }
+
+    fn withdraw(&self, files: &[Placed]) -> Result<(), StorageError> {
+        for (staged, name) in files {
+            if_found(std::fs::rename(self.0.join(name), staged))
+                .map_err(StorageError::io("rename", staged))?;
+        }
+        Ok(())
+    }
+
+    fn commit(&self, version: u64, entry: &Path, files: &[Placed]) -> Result<bool, StorageError> {
+        let mut directories: BTreeSet<PathBuf> = BTreeSet::from([self.0.to_owned()]);
+        for (_, name) in files {
+            directories.extend(
+                self.0
+                    .join(name)
+                    .ancestors()
+                    .skip(1)
+                    .take_while(|path| *path != self.0)
+                    .map(Path::to_owned),
+            );
+        }
+        directories
+            .iter()
+            .try_for_each(|path| sync_directory(path))
+            .map_err(StorageError::io("write", self.0))?;
+        let target = self.log_entry(version);
+        match std::fs::hard_link(entry, &target) {
+            Ok(()) => Ok(true),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound
+                ) =>
+            {
+                Ok(false)
+            }
+            Err(error) => Err(StorageError::io("write", target)(error)),
+        }
+    }
+
+    fn sync(&self, version: u64) -> Result<(), StorageError> {
+        let log = self.log();
+        // The directories of a new table are new too.
+        let created = if version == 0 {
+            vec![log.clone(), self.0.to_owned()]
+        } else {
+            Vec::new()
+        };
+        let synced = sync_directory(&log)
+            .and_then(|()| created.iter().try_for_each(|path| sync_parent(path)));
+        synced.map_err(StorageError::io("write", &log))
+    }
+
+    /// The library writes a file `x` as `x#1` first, or with the next number that is free.
+    fn remove_parts(&self, version: u64) -> Result<(), StorageError> {
+        for name in [
+            format!("{version:020}.checkpoint.parquet"),
+            "_last_checkpoint".to_owned(),
+        ] {
+            let parts = (1..).map(|number: u32| self.log().join(format!("{name}#{number}")));
+            parts
+                .take_while(|part| part.exists())
+                .try_for_each(|part| temp::remove(&part).map(drop))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,180 @@
+//! Tables in an object store. A commit is a conditional request: the store refuses it if the entry exists already.
+
+use super::{EntryId, Placed, Storage, not_empty};
+use crate::delta::data_file::file_id;
+use crate::delta::log::entry_name;
+use crate::object::{store, table_file, upload, wait};
+use futures::{StreamExt, TryStreamExt};
+use object_store::path::Path as ObjectPath;
+use object_store::{Attributes, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use rayon::prelude::*;
+use runi_io::connector::NOTES;
+use runi_io::source::DataFile;
+use runi_io::{StorageError, if_found};
+use std::future::ready;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The number of files that are uploaded at the same time.
+const AT_ONCE: usize = 8;
+
+/// The address of the table.
+#[derive(Debug)]
+pub(super) struct Prefix<'a>(pub(super) &'a str);
+
+impl Prefix<'_> {
+    fn object(&self, name: &str) -> Result<(Arc<dyn ObjectStore>, ObjectPath), StorageError> {
+        let (store, table) = store(self.0)?;
+        // The names of partitions are encoded already.
+        let path = ObjectPath::parse(format!("{table}/{name}")).map_err(StorageError::engine(
+            format!("cannot use `{name}` in a table"),
+        ))?;
+        Ok((store, path))
+    }
+
+    /// `None` if the table does not have this file.
+    fn head(&self, name: &str) -> Result<Option<ObjectMeta>, StorageError> {
+        let (store, path) = self.object(name)?;
+        if_found(wait(async move { store.head(&path).await }))
+            .map_err(StorageError::io("read", self.0))
+    }
+
+    fn upload(&self, files: &[Placed]) -> Result<(), StorageError> {
+        let mut requests = Vec::new();
+        for (staged, name) in files {
+            let (staged, (store, path)) = (staged.clone(), self.object(name)?);
+            // Thousands of partitions must not be open at the same time.
+            requests.push(async move {
+                let rows =
+                    std::fs::File::open(staged).map_err(|error| object_store::Error::Generic {
+                        store: "file",
+                        source: error.into(),
+                    })?;
+                upload(store, path, Attributes::new(), rows).await
+            });
+        }
+        let all = async move {
+            futures::stream::iter(requests)
+                .buffer_unordered(AT_ONCE)
+                .try_collect::<Vec<()>>()
+                .await
+        };
+        wait(all)
+            .map(drop)
+            .map_err(StorageError::io("write", self.0))
+    }
+}
+
+impl Storage for Prefix<'_> {
+    fn check_empty(&self) -> Result<(), StorageError> {
+        let (store, table) = store(self.0)?;
+        let prefix = table.clone();
+        let name = move |found: ObjectMeta| {
+            found
+                .location
+                .as_ref()
+                .trim_start_matches(table.as_ref())
+                .trim_start_matches('/')
+                .to_owned()
+        };
+        // A first run uploads its files before it decides to publish, and may have been killed then.
+        let is_foreign =
+            |name: &String| ready(file_id(name).is_none() && name.split('/').next() != Some(NOTES));
+        let first = wait(async move {
+            store
+                .list(Some(&prefix))
+                .map_ok(name)
+                .try_filter(is_foreign)
+                .try_next()
+                .await
+        });
+        first
+            .map_err(StorageError::io("read", self.0))?
+            .map_or(Ok(()), |name| Err(not_empty(Path::new(self.0), &name)))
+    }
+
+    fn is_new(&self) -> Result<bool, StorageError> {
+        let (store, log) = self.object("_delta_log")?;
+        let first = wait(async move { store.list(Some(&log)).try_next().await });
+        Ok(first.map_err(StorageError::io("read", self.0))?.is_none())
+    }
+
+    fn entry(&self, version: u64) -> Result<Option<EntryId>, StorageError> {
+        Ok(self.head(&entry_name(version))?.map(|found| {
+            EntryId::Object(
+                found
+                    .e_tag
+                    .unwrap_or_else(|| found.last_modified.to_rfc3339()),
+            )
+        }))
+    }
+
+    fn create_log(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// An upload can take long, and fail.
+    fn prepare(&self, _: &Path, files: &[Placed]) -> Result<(), StorageError> {
+        self.upload(files)
+    }
+
+    fn open(&self, name: &str, bytes: u64) -> Result<DataFile, StorageError> {
+        table_file(self.0, name, bytes)
+    }
+
+    fn has(&self, name: &str) -> Result<bool, StorageError> {
+        Ok(self.head(name)?.is_some())
+    }
+
+    /// Only uploads what somebody has deleted since [`Storage::prepare`].
+    fn place(&self, files: &[Placed]) -> Result<bool, StorageError> {
+        let mut missing = Vec::new();
+        for (file, is_there) in files.iter().zip(
+            files
+                .par_iter()
+                .map(|(_, name)| self.has(name))
+                .collect::<Vec<_>>(),
+        ) {
+            missing.extend((!is_there?).then(|| file.clone()));
+        }
+        if missing.iter().any(|(staged, _)| !staged.exists()) {
+            return Ok(false);
+        }
+        self.upload(&missing).map(|()| true)
+    }
+
+    fn withdraw(&self, files: &[Placed]) -> Result<(), StorageError> {
+        for (_, name) in files {
+            let (store, path) = self.object(name)?;
+            if_found(wait(async move { store.delete(&path).await }))
+                .map_err(StorageError::io("write", self.0))?;
+        }
+        Ok(())
+    }
+
+    fn commit(&self, version: u64, entry: &Path, _: &[Placed]) -> Result<bool, StorageError> {
+        let Some(text) = if_found(std::fs::read(entry)).map_err(StorageError::io("read", entry))?
+        else {
+            return Ok(false);
+        };
+        let (store, path) = self.object(&entry_name(version))?;
+        match wait(async move {
+            store
+                .put_opts(&path, text.into(), PutMode::Create.into())
+                .await
+        }) {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+            Err(error) => Err(StorageError::io("write", self.0)(error)),
+        }
+    }
+
+    fn sync(&self, _: u64) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    fn remove_parts(&self, _: u64) -> Result<(), StorageError> {
+        Ok(())
+    }
+}

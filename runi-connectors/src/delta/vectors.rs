@@ -1,0 +1,129 @@
+//! Removes rows without writing their files again: a deletion vector tells readers to skip them.
+
+use super::Table;
+use super::data_file::add_action;
+use super::deletion_vector::VectorFile;
+use super::old_files::OldFile;
+use super::protocol::require_feature;
+use super::step::write_synced;
+use super::storage::Placed;
+use crate::common::staging::Staging;
+use deltalake_core::DeltaResult;
+use deltalake_core::kernel::{Add, DeletionVectorDescriptor, Metadata, MetadataExt, Protocol};
+use deltalake_core::table::state::DeltaTableState;
+use runi_io::StorageError;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+/// The property of a table that allows writers to add vectors.
+const PROPERTY: &str = "delta.enableDeletionVectors";
+
+const FEATURE: &str = "deletionVectors";
+
+/// A file is written again when more than one of this many rows is deleted, so that readers do not waste much time.
+const DELETED_SHARE: usize = 4;
+
+/// The new vectors of a commit.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Vectors {
+    /// The file that has all of them.
+    pub(super) file: Option<Placed>,
+    /// For each data file, its vector and the number of its rows, including deleted ones.
+    of_files: BTreeMap<String, (DeletionVectorDescriptor, usize)>,
+}
+
+impl Vectors {
+    /// Whether this file stays in the table.
+    pub(super) fn has(&self, file: &OldFile) -> bool {
+        self.of_files.contains_key(&file.name)
+    }
+
+    /// Adds the files again, with their new vectors.
+    pub(super) fn actions(&self, state: &DeltaTableState) -> Vec<Add> {
+        let files = state.log_data();
+        let changed = files.iter().filter_map(|file| {
+            let (vector, rows) = self.of_files.get(&*file.path())?;
+            let stats = file.stats().and_then(|text| with_wide_bounds(&text, *rows));
+            let stats = stats
+                .unwrap_or_else(|| json!({"numRecords": rows, "tightBounds": false}).to_string());
+            Some(Add {
+                deletion_vector: Some(vector.clone()),
+                stats: Some(stats),
+                ..add_action(&file)
+            })
+        });
+        changed.collect()
+    }
+}
+
+/// Statistics that say that the lowest or the highest value may be in a deleted row. `None` if they lack the number of rows, which the protocol
+/// demands. This edits the text, because a parser would round decimals.
+fn with_wide_bounds(text: &str, rows: usize) -> Option<String> {
+    let parse = |text: &str| serde_json::from_str::<Map<String, Value>>(text).ok();
+    let edited = match parse(text)?.contains_key("tightBounds") {
+        true => text.replace(r#""tightBounds":true"#, r#""tightBounds":false"#),
+        false => format!(
+            r#"{},"tightBounds":false}}"#,
+            text.trim_end().strip_suffix('}')?
+        ),
+    };
+    let found = parse(&edited)?;
+    (*found.get("numRecords")? == rows && *found.get("tightBounds")? == false).then_some(edited)
+}
+
+impl Table {
+    /// Writes vectors for the rows that were found in these files. Leaves out the files that should be written again.
+    pub(super) fn vectors(
+        &self,
+        state: &DeltaTableState,
+        files: &[OldFile],
+        staging: &mut Staging,
+    ) -> Result<Vectors, StorageError> {
+        if !self.deletion_vectors && !are_enabled(state) {
+            return Ok(Vectors::default());
+        }
+        let mut output = VectorFile::new();
+        let vector = |file: &OldFile| {
+            let deleted = Some(file.deleted_or_found())
+                .filter(|deleted| deleted.count() <= file.stored_rows() / DELETED_SHARE)?;
+            Some((
+                file.name.clone(),
+                (output.add(deleted)?, file.stored_rows()),
+            ))
+        };
+        let of_files: BTreeMap<_, _> = files.iter().filter_map(vector).collect();
+        if of_files.is_empty() {
+            return Ok(Vectors::default());
+        }
+        let (staged, file) = staging.create()?;
+        write_synced(file, &output.bytes).map_err(StorageError::io("write", &self.path))?;
+        Ok(Vectors {
+            file: Some((staged, output.name())),
+            of_files,
+        })
+    }
+}
+
+pub(super) fn are_enabled(state: &DeltaTableState) -> bool {
+    let is_set = state
+        .metadata()
+        .configuration()
+        .get(PROPERTY)
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    is_set
+        && state
+            .protocol()
+            .reader_features()
+            .into_iter()
+            .flatten()
+            .any(|feature| feature.to_string() == FEATURE)
+}
+
+/// The protocol and the metadata of a table that can have vectors.
+pub(super) fn enable(protocol: &Protocol, metadata: Metadata) -> DeltaResult<(Protocol, Metadata)> {
+    Ok((
+        require_feature(protocol, FEATURE)?,
+        metadata.add_config_key(PROPERTY.to_owned(), "true".to_owned())?,
+    ))
+}

@@ -1,0 +1,128 @@
+//! Gives the columns of a table wider types.
+//!
+//! The protocol has a feature for tables whose files have earlier types, but many programs cannot read such tables. So all files are written
+//! again.
+
+use super::Table;
+use super::commit::CommitError;
+use super::old_files::{ListedFile, list};
+use arrow::datatypes::{Field, FieldRef, Schema};
+use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
+use deltalake_core::kernel::{StructField, StructType};
+use deltalake_core::table::state::DeltaTableState;
+use runi_formats::encode::columns::{self, schema_of};
+use runi_io::sink::{CONTRACT, SinkSpec};
+use runi_io::source::contract_schema;
+use runi_io::types::{from_arrow, type_name, widens};
+use runi_model::contract::Contract;
+use runi_model::ir::WriteMode;
+
+/// A table with wider columns.
+pub(super) struct Widened {
+    pub(super) table: Table,
+    /// The names of these columns.
+    pub(super) columns: Vec<String>,
+    /// The files to write again, each on its own.
+    pub(super) groups: Vec<Vec<ListedFile>>,
+}
+
+impl Table {
+    /// Finds the columns for which the contract has a wider type.
+    pub(super) fn widened(
+        &self,
+        state: &DeltaTableState,
+        contract: &Contract,
+    ) -> Result<Widened, CommitError> {
+        let refused = CommitError::Refused;
+        let fields = columns::delta_fields(&contract_schema(contract)).map_err(refused)?;
+        let wanted: StructType = schema_of(&fields, &[])
+            .as_ref()
+            .try_into_kernel()
+            .map_err(|error| refused(error.to_string()))?;
+        let columns: Vec<String> = wider(&fields, &state.snapshot().arrow_schema())
+            .map(|(field, _)| field.name().clone())
+            .collect();
+        if let Some(column) = columns
+            .iter()
+            .find(|column| self.partitioned_by.contains(column))
+        {
+            return Err(refused(format!(
+                "`{column}` divides the table into partitions, so it keeps its type; write to a new table"
+            )));
+        }
+        let groups = if columns.is_empty() {
+            Vec::new()
+        } else {
+            list(state).into_iter().map(|file| vec![file]).collect()
+        };
+        let field = |column: &StructField| match wanted
+            .field(column.name())
+            .filter(|_| columns.contains(column.name()))
+        {
+            Some(wider) => StructField {
+                data_type: wider.data_type().clone(),
+                ..column.clone()
+            },
+            None => column.clone(),
+        };
+        let schema = StructType::try_new(state.schema().fields().map(field))
+            .map_err(|error| refused(error.to_string()))?;
+        // All files are replaced, and so the columns are, too.
+        Ok(Widened {
+            table: Self {
+                schema,
+                mode: WriteMode::OVERWRITE,
+                ..self.clone()
+            },
+            columns,
+            groups,
+        })
+    }
+}
+
+/// The fields that have a wider type than the column of the table.
+fn wider<'a>(
+    fields: &'a [FieldRef],
+    table: &'a Schema,
+) -> impl Iterator<Item = (&'a FieldRef, &'a Field)> {
+    let columns = fields
+        .iter()
+        .filter_map(|field| Some((field, table.field_with_name(field.name()).ok()?)));
+    columns.filter(|(field, column)| {
+        let types = from_arrow(column.data_type()).zip(from_arrow(field.data_type()));
+        types.is_some_and(|(from, to)| from != to && widens(&from, &to))
+    })
+}
+
+/// Refuses rows with wider types than the table has, and says how it gets them.
+pub(super) fn check_types(
+    spec: &SinkSpec<'_>,
+    fields: &[FieldRef],
+    table: &Schema,
+) -> Result<(), String> {
+    let contract = spec
+        .metadata
+        .iter()
+        .find(|(key, _)| key == CONTRACT)
+        .and_then(|(_, id)| id.split('@').next());
+    let Some(contract) = contract.filter(|_| spec.mode.keeps_rows()) else {
+        return Ok(());
+    };
+    let describe = |(field, column): (&FieldRef, &Field)| {
+        format!(
+            "`{}` is {} in the table, but {} in the sink",
+            field.name(),
+            type_name(column.data_type()),
+            type_name(field.data_type())
+        )
+    };
+    let wider: Vec<String> = wider(fields, table).map(describe).collect();
+    if wider.is_empty() {
+        return Ok(());
+    }
+    let path = &spec.location.path;
+    Err(format!(
+        "{}; write the table again with the wider types: `runi table widen '{path}' {contract} --yes`",
+        wider.join("; ")
+    ))
+}

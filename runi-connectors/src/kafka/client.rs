@@ -1,0 +1,349 @@
+//! The clients of one connection: their settings, their errors, and questions about topics.
+
+use super::read::Snapshots;
+use super::registry::Registry;
+use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
+use rdkafka::producer::{BaseProducer, DeliveryResult, ProducerContext};
+use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
+use runi_http::RetryPolicy;
+use runi_io::source::Offsets;
+use runi_io::{LATER, StorageError};
+use runi_model::diagnostics::kafka::{ACCESS_DENIED, BROKERS_UNREACHABLE, NO_TLS};
+use runi_model::ir::Brokers;
+use runi_model::lock;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// The delays serve as request timeouts. They start short, because librdkafka waits for the whole
+/// timeout even after authentication has failed.
+const METADATA_RETRY: RetryPolicy = RetryPolicy::exponential(Duration::from_millis(300));
+const METADATA_ATTEMPTS: usize = 6;
+
+/// Brokers that all refuse connections get this time to come back.
+pub(super) const RESTART: Duration = Duration::from_millis(1500);
+
+/// Collects what librdkafka reports, which it would print otherwise.
+#[derive(Debug, Default)]
+pub(super) struct Events(pub(super) Mutex<Reported>);
+
+#[derive(Debug, Default)]
+pub(super) struct Reported {
+    /// Why the last connection has failed.
+    pub(super) reason: Option<String>,
+    /// Why the last login has failed.
+    pub(super) denial: Option<String>,
+    pub(super) all_are_down: bool,
+    /// The offset at which the last partition that has ended did so.
+    pub(super) end: Option<u64>,
+    /// The first message that was not delivered.
+    pub(super) undelivered: Option<KafkaError>,
+}
+
+impl ClientContext for Events {
+    fn log(&self, _: RDKafkaLogLevel, _: &str, message: &str) {
+        tracing::debug!(message, "librdkafka");
+    }
+
+    fn error(&self, error: KafkaError, reason: &str) {
+        let mut reported = lock(&self.0);
+        match error.rdkafka_error_code() {
+            // `rdkafka` has this offset only in the text.
+            Some(Code::PartitionEOF) => {
+                reported.end = reason
+                    .split_once("at offset ")
+                    .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok())
+            }
+            Some(Code::AllBrokersDown) => reported.all_are_down = true,
+            Some(Code::Authentication | Code::SaslAuthenticationFailed) => {
+                reported.denial = Some(short(reason))
+            }
+            // The consumer needs the name of a group, but never uses it.
+            Some(Code::GroupAuthorizationFailed) => {}
+            _ => reported.reason = Some(short(reason)),
+        }
+    }
+}
+
+/// Without the state of the connection, which librdkafka adds at the end.
+fn short(reason: &str) -> String {
+    reason.split(" (after ").next().unwrap_or(reason).to_owned()
+}
+
+impl ConsumerContext for Events {}
+
+impl ProducerContext for Events {
+    type DeliveryOpaque = ();
+
+    fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
+        if let Err((error, _)) = result {
+            lock(&self.0)
+                .undelivered
+                .get_or_insert_with(|| error.clone());
+        }
+    }
+}
+
+/// The brokers of a connection.
+pub(super) struct Cluster {
+    connection: String,
+    pub(super) brokers: Brokers,
+    /// It has the password.
+    config: ClientConfig,
+    /// It never fetches messages, because a question would wait behind each fetch on the same connection.
+    asker: BaseConsumer<Events>,
+    pub(super) producer: Mutex<Option<BaseProducer<Events>>>,
+    pub(super) registry: Option<Arc<Registry>>,
+    pub(super) snapshots: Snapshots,
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster")
+            .field("connection", &self.connection)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Cluster {
+    pub(super) fn new(
+        connection: &str,
+        brokers: &Brokers,
+        password: Option<&[u8]>,
+        registry: Option<Arc<Registry>>,
+    ) -> Result<Self, StorageError> {
+        if (brokers.tls || brokers.sasl != "plain") && !cfg!(feature = "kafka-tls") {
+            let message = format!(
+                "the connection `{connection}` uses TLS or SCRAM, which this build lacks; in Runi's \
+                 source directory, run `cargo install --locked --path runi-cli --features kafka-tls`"
+            );
+            return Err(StorageError::environment(NO_TLS.id, message));
+        }
+        let protocol = match (&brokers.user, brokers.tls) {
+            (None, false) => "plaintext",
+            (None, true) => "ssl",
+            (Some(_), false) => "sasl_plaintext",
+            (Some(_), true) => "sasl_ssl",
+        };
+        let mut config = ClientConfig::new();
+        config
+            .set("bootstrap.servers", brokers.servers.join(","))
+            .set("security.protocol", protocol)
+            .set("client.id", "runi");
+        config
+            .set("allow.auto.create.topics", "false")
+            .set("enable.metrics.push", "false")
+            .set("reconnect.backoff.max.ms", "1000");
+        config
+            .set("log_level", "0")
+            .set_log_level(RDKafkaLogLevel::Emerg);
+        if let Some(user) = &brokers.user {
+            config
+                .set("sasl.mechanism", brokers.sasl.to_ascii_uppercase())
+                .set("sasl.username", user);
+            config.set(
+                "sasl.password",
+                String::from_utf8_lossy(password.unwrap_or_default()),
+            );
+        }
+        if brokers.tls {
+            // The OpenSSL in this program does not know where the system has its certificates.
+            config.set(
+                "ssl.ca.location",
+                std::env::var("SSL_CERT_FILE").unwrap_or_else(|_| "probe".to_owned()),
+            );
+        }
+        let asker = client(&config, &[("isolation.level", "read_committed")])?;
+        let (connection, brokers) = (connection.to_owned(), brokers.clone());
+        Ok(Self {
+            connection,
+            brokers,
+            config,
+            asker,
+            producer: Mutex::default(),
+            registry,
+            snapshots: Snapshots::default(),
+        })
+    }
+
+    /// Another client, with these further settings.
+    pub(super) fn client<T: FromClientConfigAndContext<Events>>(
+        &self,
+        settings: &[(&str, &str)],
+    ) -> Result<T, StorageError> {
+        client(&self.config, settings)
+    }
+
+    /// The error for a request that has failed, with what its client has reported meanwhile.
+    pub(super) fn failure(&self, error: Option<&KafkaError>, events: &Events) -> StorageError {
+        let Reported { reason, denial, .. } = std::mem::take(&mut *lock(&events.0));
+        let code = error.and_then(KafkaError::rdkafka_error_code);
+        let lacks_right = code.filter(|code| {
+            matches!(
+                code,
+                Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed
+            )
+        });
+        let connection = &self.connection;
+        if let Some(why) = denial.or_else(|| lacks_right.map(|code| code.to_string())) {
+            let message = format!(
+                "the brokers of `{connection}` deny access: {why}; correct the user or its password, or give it the right"
+            );
+            return StorageError::environment(ACCESS_DENIED.id, message);
+        }
+        let why = reason
+            .or_else(|| code.map(|code| code.to_string()))
+            .unwrap_or_else(|| "they do not answer".to_owned());
+        let message = format!(
+            "cannot use the brokers of `{connection}`: {why}; correct its `url` in `Runi.toml`, or {LATER}"
+        );
+        StorageError::environment(BROKERS_UNREACHABLE.id, message)
+    }
+
+    /// Repeats a question until the brokers answer it, or until waiting is useless.
+    fn ask<T>(&self, question: impl Fn(Duration) -> KafkaResult<T>) -> Result<T, StorageError> {
+        let (events, start, mut last) = (self.asker.context(), Instant::now(), None);
+        for timeout in METADATA_RETRY.backoff().take(METADATA_ATTEMPTS) {
+            let asked = Instant::now();
+            let answer = question(timeout);
+            while self.asker.poll(Duration::ZERO).is_some() {}
+            let mut reported = lock(&events.0);
+            let error = match answer {
+                Ok(answer) => {
+                    *reported = Reported::default();
+                    return Ok(answer);
+                }
+                Err(error) => last.insert(error),
+            };
+            let is_denied = reported.denial.is_some()
+                || error.rdkafka_error_code() == Some(Code::TopicAuthorizationFailed);
+            if is_denied || reported.all_are_down && start.elapsed() > RESTART {
+                break;
+            }
+            drop(reported);
+            std::thread::sleep((timeout / 4).saturating_sub(asked.elapsed()));
+        }
+        Err(self.failure(last.as_ref(), events))
+    }
+
+    /// The names of all topics, except for those of Kafka itself and of its tools.
+    pub(super) fn topics(&self) -> Result<Vec<String>, StorageError> {
+        let metadata = self.ask(|timeout| self.asker.fetch_metadata(None, timeout))?;
+        let mut names: Vec<String> = metadata
+            .topics()
+            .iter()
+            .map(|topic| topic.name().to_owned())
+            .collect();
+        names.retain(|name| !name.starts_with('_'));
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// `None` if the topic does not exist.
+    pub(super) fn partitions(&self, topic: &str) -> Result<Option<Vec<i32>>, StorageError> {
+        self.ask(|timeout| {
+            let metadata = self.asker.fetch_metadata(Some(topic), timeout)?;
+            let Some(found) = metadata.topics().first() else {
+                return Ok(None);
+            };
+            match found.error().map(Code::from) {
+                None => Ok(Some(
+                    found
+                        .partitions()
+                        .iter()
+                        .map(|partition| partition.id())
+                        .collect(),
+                )),
+                Some(Code::UnknownTopicOrPartition | Code::UnknownTopic) => Ok(None),
+                Some(code) => Err(KafkaError::MetadataFetch(code)),
+            }
+        })
+    }
+
+    /// Where each partition ends. An open transaction holds the end back.
+    pub(super) fn ends(
+        &self,
+        topic: &str,
+        partitions: &[i32],
+    ) -> Result<BTreeMap<i32, u64>, StorageError> {
+        self.bounds(topic, partitions, Offset::End)
+    }
+
+    /// The offsets from the oldest message of each partition to its end.
+    pub(super) fn until(
+        &self,
+        topic: &str,
+        ends: &BTreeMap<i32, u64>,
+    ) -> Result<Offsets, StorageError> {
+        let starts = self.bounds(
+            topic,
+            &ends.keys().copied().collect::<Vec<_>>(),
+            Offset::Beginning,
+        )?;
+        Ok(starts
+            .into_iter()
+            .map(|(partition, start)| {
+                (
+                    partition,
+                    start..ends.get(&partition).map_or(start, |end| start.max(*end)),
+                )
+            })
+            .collect())
+    }
+
+    fn bounds(
+        &self,
+        topic: &str,
+        partitions: &[i32],
+        bound: Offset,
+    ) -> Result<BTreeMap<i32, u64>, StorageError> {
+        self.ask(|timeout| {
+            let mut list = TopicPartitionList::new();
+            partitions
+                .iter()
+                .try_for_each(|partition| list.add_partition_offset(topic, *partition, bound))?;
+            // The protocol has special times for both bounds, so one request to each broker is enough.
+            let answer = self.asker.offsets_for_times(list, timeout)?;
+            let elements = answer.elements();
+            let offsets = elements.iter().map(|element| {
+                element.error()?;
+                let offset = element
+                    .offset()
+                    .to_raw()
+                    .and_then(|offset| u64::try_from(offset).ok());
+                Ok((
+                    element.partition(),
+                    offset.ok_or(KafkaError::OffsetFetch(Code::LeaderNotAvailable))?,
+                ))
+            });
+            offsets.collect()
+        })
+    }
+}
+
+fn client<T: FromClientConfigAndContext<Events>>(
+    config: &ClientConfig,
+    settings: &[(&str, &str)],
+) -> Result<T, StorageError> {
+    let mut config = config.clone();
+    for (name, value) in settings {
+        config.set(*name, *value);
+    }
+    config
+        .create_with_context(Events::default())
+        .map_err(|error| {
+            // The error for a setting has its value, which may be the password.
+            let why = if let KafkaError::ClientConfig(_, _, name, _) = &error {
+                format!("`{name}` is invalid")
+            } else {
+                error.to_string()
+            };
+            StorageError::environment(
+                BROKERS_UNREACHABLE.id,
+                format!("cannot start a client for Kafka: {why}"),
+            )
+        })
+}

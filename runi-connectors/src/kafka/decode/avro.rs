@@ -1,0 +1,254 @@
+//! Converts Avro to JSON.
+//!
+//! `apache-avro` parses the schemas. Its decoder trusts a message too much: it reads a missing value as null, and has no limit for the depth.
+
+use super::{MAX_VALUE, Poison, text};
+use crate::kafka::registry::Registered;
+use apache_avro::Schema;
+use apache_avro::schema::{InnerDecimalSchema, Names, ResolvedSchema, UuidSchema};
+use runi_formats::typed::guarded;
+use serde_json::Value;
+
+/// How deeply values may be nested.
+const MAX_DEPTH: u32 = 100;
+
+/// The most bytes of JSON for each byte of a message. A list can claim to have billions of items that need no bytes.
+const MAX_GROWTH: usize = 1024;
+
+/// The parser calls itself for each level of a schema, and follows references while it does so.
+const STACK_PER_SCHEMA: usize = 4 << 20;
+
+#[derive(Debug)]
+pub(crate) struct Reader {
+    schema: Schema,
+    names: Names,
+}
+
+impl Reader {
+    pub(super) fn new(registered: &Registered) -> Result<Self, String> {
+        let parse = || {
+            Ok(stacker::grow(
+                (1 + registered.references.len()) * STACK_PER_SCHEMA,
+                || Self::parse(registered),
+            ))
+        };
+        guarded("", "", parse).unwrap_or_else(|_| Err("it is not valid Avro".to_owned()))
+    }
+
+    fn parse(registered: &Registered) -> Result<Self, String> {
+        let references: Vec<String> = registered
+            .references
+            .iter()
+            .map(|(_, text)| for_writers(text))
+            .collect::<Result<_, _>>()?;
+        let (schema, others) =
+            Schema::parse_str_with_list(&for_writers(&registered.text)?, references)
+                .map_err(|error| error.to_string())?;
+        let resolved = ResolvedSchema::new_with_schemata(others.iter().chain([&schema]).collect())
+            .map_err(|error| error.to_string())?;
+        let names = resolved
+            .get_names()
+            .iter()
+            .map(|(name, schema)| (name.clone(), (*schema).clone()))
+            .collect();
+        Ok(Self { schema, names })
+    }
+
+    pub(super) fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
+        // Fields of the type `null` need no bytes, so even an empty message gets some room.
+        let limit = out.len() + (body.len() + 64).saturating_mul(MAX_GROWTH).min(MAX_VALUE);
+        let mut input = Input {
+            rest: body,
+            names: &self.names,
+            limit,
+            out,
+        };
+        let whole = input.value(&self.schema, 0).and(if input.rest.is_empty() {
+            Ok(())
+        } else {
+            Err("bytes are left over")
+        });
+        whole.map_err(|why| format!("does not match its Avro schema: {why}"))
+    }
+}
+
+/// A schema without its defaults and aliases, which say nothing about the bytes. Registries accept wrong ones, but the parser does not.
+fn for_writers(text: &str) -> Result<String, String> {
+    fn remove(value: &mut Value) {
+        match value {
+            Value::Object(entries) => {
+                entries.retain(|name, _| !matches!(name.as_str(), "default" | "aliases"));
+                entries.values_mut().for_each(remove);
+            }
+            Value::Array(items) => items.iter_mut().for_each(remove),
+            _ => {}
+        }
+    }
+    let mut schema: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    remove(&mut schema);
+    Ok(schema.to_string())
+}
+
+type Read<T> = Result<T, &'static str>;
+
+struct Input<'a> {
+    rest: &'a [u8],
+    names: &'a Names,
+    out: &'a mut Vec<u8>,
+    /// The most bytes of `out`.
+    limit: usize,
+}
+
+impl<'a> Input<'a> {
+    fn take(&mut self, length: usize) -> Read<&'a [u8]> {
+        self.rest.split_off(..length).ok_or("it ends too early")
+    }
+
+    fn array<const N: usize>(&mut self) -> Read<[u8; N]> {
+        self.take(N)?.try_into().map_err(|_| "it ends too early")
+    }
+
+    fn long(&mut self) -> Read<i64> {
+        let mut zigzag = 0_u64;
+        for shift in (0..64).step_by(7) {
+            let [byte] = self.array()?;
+            zigzag |= u64::from(byte & 127) << shift;
+            if byte < 128 {
+                return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
+            }
+        }
+        Err("a number is too long")
+    }
+
+    fn index(&mut self) -> Read<usize> {
+        usize::try_from(self.long()?).map_err(|_| "a length or an index is negative")
+    }
+
+    fn bytes(&mut self) -> Read<&'a [u8]> {
+        let length = self.index()?;
+        self.take(length)
+    }
+
+    fn string(&mut self) -> Read<&'a str> {
+        str::from_utf8(self.bytes()?).map_err(|_| "a text is not UTF-8")
+    }
+
+    /// The items of a list or a map come in blocks.
+    fn blocks(
+        &mut self,
+        [open, close]: [u8; 2],
+        mut item: impl FnMut(&mut Self) -> Read<()>,
+    ) -> Read<()> {
+        self.out.push(open);
+        loop {
+            let count = self.long()?;
+            if count == 0 {
+                self.out.push(close);
+                return Ok(());
+            }
+            if count < 0 {
+                // The size of the block.
+                self.long()?;
+            }
+            (0..count.unsigned_abs()).try_for_each(|_| item(self))?;
+        }
+    }
+
+    fn value(&mut self, schema: &'a Schema, depth: u32) -> Read<()> {
+        if depth > MAX_DEPTH || self.out.len() > self.limit {
+            return Err("it is nested too deeply, or is too large as JSON");
+        }
+        match schema {
+            Schema::Ref { name } => {
+                self.value(self.names.get(name).ok_or("a type is not defined")?, depth)
+            }
+            Schema::Union(union) => {
+                let branch = union
+                    .variants()
+                    .get(self.index()?)
+                    .ok_or("a union has no such branch")?;
+                self.value(branch, depth)
+            }
+            Schema::Array(list) => self.blocks(*b"[]", |input| {
+                text::comma(input.out);
+                input.value(&list.items, depth + 1)
+            }),
+            Schema::Map(map) => self.blocks(*b"{}", |input| {
+                text::key(input.string()?, input.out);
+                input.value(&map.types, depth + 1)
+            }),
+            Schema::Record(record) => {
+                self.out.push(b'{');
+                for field in &record.fields {
+                    text::key(&field.name, self.out);
+                    self.value(&field.schema, depth + 1)?;
+                }
+                self.out.push(b'}');
+                Ok(())
+            }
+            scalar => self.scalar(scalar),
+        }
+    }
+
+    fn scalar(&mut self, schema: &Schema) -> Read<()> {
+        match schema {
+            Schema::Boolean => match self.array::<1>()? {
+                [byte @ (0 | 1)] => text::plain(byte == 1, self.out),
+                _ => return Err("a boolean is neither 0 nor 1"),
+            },
+            Schema::Int | Schema::Long => text::plain(self.long()?, self.out),
+            Schema::Float => text::float(f32::from_le_bytes(self.array()?), self.out),
+            Schema::Double => text::float(f64::from_le_bytes(self.array()?), self.out),
+            Schema::String | Schema::Uuid(UuidSchema::String) => {
+                text::string(self.string()?, self.out)
+            }
+            Schema::Bytes | Schema::BigDecimal | Schema::Uuid(UuidSchema::Bytes) => {
+                text::hex(self.bytes()?, self.out)
+            }
+            Schema::Fixed(fixed) | Schema::Duration(fixed) => {
+                text::hex(self.take(fixed.size)?, self.out)
+            }
+            Schema::Uuid(UuidSchema::Fixed(_)) => {
+                text::string(&uuid::Uuid::from_bytes(self.array()?).to_string(), self.out)
+            }
+            Schema::Enum(symbols) => text::string(
+                symbols
+                    .symbols
+                    .get(self.index()?)
+                    .ok_or("an enum has no such symbol")?,
+                self.out,
+            ),
+            Schema::Decimal(decimal) => {
+                let unscaled = if let InnerDecimalSchema::Fixed(fixed) = &decimal.inner {
+                    self.take(fixed.size)?
+                } else {
+                    self.bytes()?
+                };
+                text::decimal(unscaled, decimal.scale as i64, self.out);
+            }
+            Schema::Date => text::date(self.long()?, self.out),
+            Schema::TimeMillis => text::time(self.long()?, 1000, self.out),
+            Schema::TimeMicros => text::time(self.long()?, 1_000_000, self.out),
+            Schema::TimestampMillis => text::timestamp(self.long()?, 1000, true, self.out),
+            Schema::TimestampMicros => text::timestamp(self.long()?, 1_000_000, true, self.out),
+            Schema::TimestampNanos => text::timestamp(self.long()?, 1_000_000_000, true, self.out),
+            Schema::LocalTimestampMillis => text::timestamp(self.long()?, 1000, false, self.out),
+            Schema::LocalTimestampMicros => {
+                text::timestamp(self.long()?, 1_000_000, false, self.out)
+            }
+            Schema::LocalTimestampNanos => {
+                text::timestamp(self.long()?, 1_000_000_000, false, self.out)
+            }
+            // `value` has read all but the first of these.
+            Schema::Null
+            | Schema::Ref { .. }
+            | Schema::Union(_)
+            | Schema::Array(_)
+            | Schema::Map(_)
+            | Schema::Record(_) => {
+                self.out.extend(text::NULL);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,277 @@
+//! Builds batches of messages, and keeps those that cannot be read for the quarantine.
+
+use super::envelope::{Part, as_csv};
+use super::fetched::{Message, Messages};
+use super::{Decoder, text};
+use arrow::buffer::Buffer;
+use runi_formats::convert::{Cells, build};
+use runi_formats::text::{MAX_RAW, Marks, Refusal, Span};
+use runi_io::StorageError;
+use runi_io::batches::batch_of;
+use runi_io::cell::{Cell, Kind};
+use runi_io::rows::{CellFailures, Chunk, Malformed, RawCell, RawRecords, Rows};
+use runi_io::source::{Decoded, Piece};
+use runi_model::ir::MessageFormat;
+use std::sync::Arc;
+
+/// A batch ends after this much text, because a small message can be large as JSON.
+const MAX_TEXT: usize = 32 << 20;
+
+const TOMBSTONE: &str = "is a tombstone, but the contract has no field `_deleted boolean`";
+
+pub(super) struct Batches {
+    pub(super) decoder: Arc<Decoder>,
+    pub(super) seq: u64,
+    pub(super) messages: Messages,
+    /// The first message of the next batch.
+    pub(super) next: usize,
+}
+
+impl Batches {
+    /// Adds the text and the cells of a message, and returns where its value is.
+    fn split(
+        &self,
+        message: &Message,
+        out: &mut Vec<u8>,
+        cells: &mut Vec<Cell>,
+    ) -> Result<Result<Span, Refusal>, StorageError> {
+        let Decoder {
+            values,
+            objects,
+            parts,
+            schema,
+            ..
+        } = &*self.decoder;
+        let (start, base) = (out.len(), cells.len());
+        let written = match self.messages.part(&message.value) {
+            Some(value) => values.to_json(value, out)?,
+            None if parts.iter().any(|(_, part)| *part == Part::Deleted) => text::copy(b"{}", out),
+            None => Err(TOMBSTONE.to_owned()),
+        };
+        let span = Span {
+            start: start as u32,
+            end: out.len() as u32,
+        };
+        if let Err(refusal) = written
+            .map_err(Refusal::Malformed)
+            .and_then(|()| objects.split(out, span, Marks::default(), cells))
+        {
+            return Ok(Err(refusal));
+        }
+        let row = cells.get_mut(base..).unwrap_or_default();
+        if values.format != MessageFormat::Json {
+            // NaN and infinity are texts here, because JSON has no such numbers.
+            let floats = row
+                .iter_mut()
+                .zip(schema.fields())
+                .filter(|(_, field)| field.data_type().is_floating());
+            floats.for_each(|(cell, _)| *cell = as_csv(*cell, out));
+        }
+        for (at, part) in parts {
+            let Some((cell, field)) = row.get_mut(*at).zip(schema.fields().get(*at)) else {
+                continue;
+            };
+            if !part.is_fallback() || cell.kind() == Kind::Null {
+                match part.cell(field, (&self.messages, message), values, out)? {
+                    Ok(found) => *cell = found,
+                    Err(poison) => return Ok(Err(poison.into())),
+                }
+            }
+        }
+        Ok(Ok(span))
+    }
+
+    fn malformed(&self, message: &Message, file: &Arc<str>, error: String) -> Malformed {
+        let bytes = self
+            .messages
+            .part(&message.value)
+            .or_else(|| self.messages.part(&message.key))
+            .unwrap_or_default();
+        let bytes = bytes.get(..MAX_RAW).unwrap_or(bytes);
+        // Escapes keep all bytes, and an erasure still finds the texts among them.
+        let raw = str::from_utf8(bytes)
+            .ok()
+            .filter(|text| !text.contains('\0'))
+            .map_or_else(|| bytes.escape_ascii().to_string(), str::to_owned);
+        Malformed {
+            file: Arc::clone(file),
+            number: message.offset,
+            line: None,
+            raw,
+            error,
+        }
+    }
+}
+
+impl Piece for Batches {
+    fn seq(&self) -> u64 {
+        self.seq
+    }
+
+    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
+        let Decoder {
+            source,
+            address,
+            schema,
+            batch_rows,
+            parts,
+            ..
+        } = &*self.decoder;
+        let waiting = self.messages.list.get(self.next..).unwrap_or_default();
+        if waiting.is_empty() {
+            return Ok(None);
+        }
+        let (width, partition) = (schema.fields().len(), self.messages.partition);
+        let file: Arc<str> = format!("{address}/{partition}").into();
+        let mut out = Vec::with_capacity(self.messages.bytes().len());
+        let (mut cells, mut rows, mut malformed) = (
+            Vec::with_capacity(waiting.len().min(*batch_rows) * width),
+            Vec::new(),
+            Vec::new(),
+        );
+        for message in waiting.iter().take(*batch_rows) {
+            let start = out.len();
+            if start > MAX_TEXT {
+                break;
+            }
+            match self.split(message, &mut out, &mut cells)? {
+                Ok(span) => rows.push((message.offset, span)),
+                Err(Refusal::Malformed(why)) => {
+                    malformed.push(self.malformed(message, &file, why));
+                    out.truncate(start);
+                    cells.truncate(rows.len() * width);
+                }
+                Err(Refusal::Drift { contract, drift }) => {
+                    let details = format!("at offset {} of `{file}`, {drift}", message.offset);
+                    return Err(StorageError::Drift {
+                        source_name: source.to_string(),
+                        contract,
+                        details,
+                    });
+                }
+            }
+        }
+        let data = Buffer::from_vec(out);
+        let (mut arrays, mut failures) = (Vec::with_capacity(width), Vec::new());
+        for (column, field) in schema.fields().iter().enumerate() {
+            let built = build(
+                field.data_type(),
+                &Cells {
+                    data: &data,
+                    cells: &cells,
+                    width,
+                    column,
+                    rows: rows.len(),
+                    quote: b'"',
+                },
+            )?;
+            arrays.push(built.array);
+            failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
+        }
+        let batch = batch_of(Arc::clone(schema), arrays, rows.len()).map_err(
+            StorageError::engine(format!("cannot build a batch of source `{source}`")),
+        )?;
+        let records = rows.len() + malformed.len();
+        let part_cells = cells
+            .chunks_exact(width.max(1))
+            .flat_map(|row| parts.iter().filter_map(|(at, _)| row.get(*at).copied()))
+            .collect();
+        let raw = Originals {
+            decoder: Arc::clone(&self.decoder),
+            partition,
+            data,
+            rows,
+            part_cells,
+        };
+        let rows = Rows::from_chunk(
+            batch,
+            Chunk {
+                source: Arc::clone(source),
+                file,
+                raw: Box::new(raw),
+            },
+        );
+        self.next += records;
+        Ok(Some(Decoded {
+            rows,
+            failures,
+            malformed,
+            records: records as u64,
+        }))
+    }
+}
+
+/// The messages of one batch.
+#[derive(Debug)]
+struct Originals {
+    decoder: Arc<Decoder>,
+    partition: i32,
+    data: Buffer,
+    /// The offset of each, and its value in `data`.
+    rows: Vec<(u64, Span)>,
+    /// The cells of [`Decoder::parts`], row by row.
+    part_cells: Vec<Cell>,
+}
+
+impl RawRecords for Originals {
+    fn cells(&self, row: usize) -> Vec<RawCell> {
+        let Decoder {
+            objects,
+            parts,
+            schema,
+            ..
+        } = &*self.decoder;
+        let mut cells = self
+            .rows
+            .get(row)
+            .map(|(_, span)| objects.raw(span.slice(&self.data)))
+            .unwrap_or_default();
+        for ((at, _), cell) in parts
+            .iter()
+            .zip(self.part_cells.iter().skip(row * parts.len()))
+        {
+            let Some(column) = schema.fields().get(*at).map(|field| field.name().clone()) else {
+                continue;
+            };
+            let text = cell.text(&self.data, b'"');
+            let new = RawCell {
+                column,
+                text,
+                json: matches!(
+                    cell.kind(),
+                    Kind::Bare | Kind::Number | Kind::Literal | Kind::Nested
+                ),
+            };
+            match cells.iter_mut().find(|known| known.column == new.column) {
+                Some(known) => *known = new,
+                None => cells.push(new),
+            }
+        }
+        cells
+    }
+
+    /// The offset, which counts from 0.
+    fn number(&self, row: usize) -> u64 {
+        self.rows.get(row).map_or(0, |(offset, _)| *offset)
+    }
+
+    fn line(&self, _: usize) -> Option<u64> {
+        None
+    }
+
+    fn offset(&self, row: usize) -> Option<(i32, u64)> {
+        Some((self.partition, self.rows.get(row)?.0))
+    }
+
+    fn names_are_data(&self) -> bool {
+        true
+    }
+
+    fn quotes_texts(&self) -> bool {
+        true
+    }
+
+    fn buffers(&self) -> Vec<Buffer> {
+        vec![self.data.clone()]
+    }
+}

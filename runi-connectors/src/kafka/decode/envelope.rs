@@ -1,0 +1,161 @@
+//! The columns that do not come from the value of a message.
+
+use super::fetched::{Message, Messages};
+use super::{MAX_VALUE, Poison, Values, text, unframe};
+use arrow::datatypes::{DataType, Field};
+use runi_io::StorageError;
+use runi_io::cell::{Cell, Kind};
+use runi_io::json::Scanner;
+use runi_model::ir::Topic;
+use std::io::Write as _;
+
+pub(super) const HEADERS: &str = "_headers";
+
+/// The column that marks a tombstone, in sources and in sinks.
+pub(crate) const DELETED: &str = "_deleted";
+
+/// What a field gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    Key,
+    /// The field of `key=`, which gets the key if the value has nothing for it.
+    KeyField,
+    Headers,
+    Partition,
+    Offset,
+    Timestamp,
+    /// Whether the message is a tombstone.
+    Deleted,
+}
+
+impl Part {
+    pub(super) fn of(field: &str, topic: &Topic) -> Option<Self> {
+        Some(match field {
+            Topic::KEY => Self::Key,
+            HEADERS => Self::Headers,
+            "_partition" => Self::Partition,
+            "_offset" => Self::Offset,
+            "_timestamp" => Self::Timestamp,
+            DELETED => Self::Deleted,
+            _ if topic.key.as_deref() == Some(field) => Self::KeyField,
+            _ => return None,
+        })
+    }
+
+    /// Whether the part only counts if the value has nothing for its field. A value must not forge its offset or its time.
+    pub(super) fn is_fallback(self) -> bool {
+        matches!(self, Self::KeyField | Self::Deleted)
+    }
+
+    /// Adds the text of this part to `out`, and returns its cell.
+    pub(super) fn cell(
+        self,
+        field: &Field,
+        (messages, message): (&Messages, &Message),
+        values: &Values,
+        out: &mut Vec<u8>,
+    ) -> Result<Result<Cell, Poison>, StorageError> {
+        let start = out.len();
+        // Writing to memory cannot fail.
+        let _ = match self {
+            Self::Key | Self::KeyField => {
+                return messages
+                    .part(&message.key)
+                    .map_or(Ok(Ok(Cell::NULL)), |bytes| {
+                        self.key(bytes, field, values, out)
+                    });
+            }
+            Self::Headers => {
+                let Some(headers) = messages
+                    .part(&message.headers)
+                    .filter(|headers| headers.len() <= MAX_VALUE)
+                else {
+                    return Ok(Err(
+                        "has a header that is too large, or whose name is not UTF-8".to_owned(),
+                    ));
+                };
+                out.extend_from_slice(headers);
+                return Ok(Ok(Cell::new(Kind::Nested, start, out.len())));
+            }
+            Self::Partition => write!(out, "{}", messages.partition),
+            Self::Offset => write!(out, "{}", message.offset),
+            Self::Deleted => write!(out, "{}", message.value.is_none()),
+            Self::Timestamp => {
+                let Some(milliseconds) = message.timestamp else {
+                    return Ok(Ok(Cell::NULL));
+                };
+                text::timestamp(milliseconds, 1000, true, out);
+                return Ok(Scanner::new(out, start, out.len()).whole());
+            }
+        };
+        // As in a CSV file, the field decides the type.
+        Ok(Ok(Cell::new(Kind::Bare, start, out.len())))
+    }
+
+    /// A key is a text, JSON, or a value with the ID of a schema.
+    fn key(
+        self,
+        bytes: &[u8],
+        field: &Field,
+        values: &Values,
+        out: &mut Vec<u8>,
+    ) -> Result<Result<Cell, Poison>, StorageError> {
+        let start = out.len();
+        let is_nested = field.data_type().is_nested();
+        let mut is_json = is_nested || self == Self::KeyField && bytes.starts_with(b"{");
+        let written = if bytes.len() > MAX_VALUE {
+            Err(text::TOO_LARGE.to_owned())
+        } else if *field.data_type() == DataType::BinaryView {
+            text::hex(bytes, out);
+            return Ok(Scanner::new(out, start, out.len()).whole());
+        } else if let Some((id, body)) = unframe(bytes)
+            && let Some(writer) = values.writer(id)?
+        {
+            is_json = true;
+            writer.to_json(body, out)
+        } else {
+            text::copy(bytes, out)
+        };
+        if let Err(why) = written {
+            return Ok(Err(format!("has a key that {why}")));
+        }
+        let Some(mut cell) = is_json
+            .then(|| Scanner::new(out, start, out.len()).whole().ok())
+            .flatten()
+        else {
+            // The cells of a nested column must all be JSON.
+            return Ok(Ok(Cell::new(
+                if is_nested { Kind::Text } else { Kind::Quoted },
+                start,
+                out.len(),
+            )));
+        };
+        if is_nested {
+            return Ok(Ok(cell));
+        }
+        // A key is often a record. Its other entries may be sensitive, so they never take the place of a missing one.
+        if self == Self::KeyField {
+            let mut entry = Cell::NULL;
+            let record =
+                Scanner::new(out, start, out.len()).record(&mut |name: Cell, value: Cell| {
+                    if *name.value(out, b'"') == *field.name().as_bytes() {
+                        entry = value;
+                    }
+                });
+            if record.is_ok() {
+                cell = entry;
+            }
+        }
+        Ok(Ok(as_csv(cell, out)))
+    }
+}
+
+/// The same text, which any type accepts if it can parse it.
+pub(super) fn as_csv(cell: Cell, data: &[u8]) -> Cell {
+    let start = cell.start() as usize;
+    if cell.kind() == Kind::Text {
+        Cell::new(Kind::Quoted, start, start + cell.bytes(data).len())
+    } else {
+        cell
+    }
+}

@@ -1,0 +1,236 @@
+//! Converts the messages of a topic to batches.
+//!
+//! Each value becomes a JSON object first, whatever its format and the version of its schema. So all formats have the types, the drift and
+//! the quarantine of JSON lines.
+
+mod avro;
+mod batch;
+mod envelope;
+mod fetched;
+mod protobuf;
+mod text;
+
+pub(crate) use envelope::DELETED;
+pub(crate) use fetched::Messages;
+pub(crate) use protobuf::BUILT_IN;
+
+use super::registry::{Registered, Registry};
+use arrow::datatypes::SchemaRef;
+use envelope::Part;
+use prost_reflect::{FileDescriptor, MessageDescriptor};
+use runi_formats::json::SAMPLE;
+use runi_formats::text::{Head, Span, TextFormat};
+use runi_io::StorageError;
+use runi_io::source::{Drift, Piece, ReadOptions, SourceSpec};
+use runi_model::ir::{MessageFormat, Topic};
+use runi_model::lock;
+use rustc_hash::FxHashMap;
+use std::sync::{Arc, Mutex};
+
+/// The most bytes of a value, also as JSON.
+const MAX_VALUE: usize = 16 << 20;
+
+/// Why a message is not a row, as a phrase that continues "the record …".
+type Poison = String;
+
+/// The schema with which a message was written.
+#[derive(Debug)]
+pub(crate) enum Writer {
+    Json,
+    Avro(Box<avro::Reader>),
+    Protobuf(FileDescriptor),
+    /// With the error of its parser.
+    Invalid(String),
+}
+
+impl Writer {
+    pub(crate) fn new(schema: &Registered) -> Self {
+        match schema.format {
+            MessageFormat::Json => Ok(Self::Json),
+            MessageFormat::Avro => {
+                avro::Reader::new(schema).map(|reader| Self::Avro(Box::new(reader)))
+            }
+            MessageFormat::Protobuf => protobuf::compile(schema).map(Self::Protobuf),
+        }
+        .unwrap_or_else(Self::Invalid)
+    }
+
+    /// `None` unless this is Protobuf.
+    pub(crate) fn first_message(&self) -> Option<MessageDescriptor> {
+        if let Self::Protobuf(file) = self {
+            file.messages().next()
+        } else {
+            None
+        }
+    }
+
+    /// A field of Protobuf whose number belongs to another field in `next`, or that has another number there.
+    pub(crate) fn moved_field(&self, next: &Self) -> Option<String> {
+        protobuf::moved_field(&self.first_message()?, &next.first_message()?)
+    }
+
+    fn to_json(&self, body: &[u8], out: &mut Vec<u8>) -> Result<(), Poison> {
+        match self {
+            Self::Json => text::copy(body, out),
+            Self::Avro(reader) => reader.to_json(body, out),
+            Self::Protobuf(file) => protobuf::to_json(file, body, out),
+            Self::Invalid(why) => Err(format!("has a schema that cannot be read: {why}")),
+        }
+    }
+}
+
+/// The ID of the schema and the rest, if the bytes start as those of a registry's serializer do.
+fn unframe(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let ([0, id @ ..], body) = bytes.split_first_chunk::<5>()? else {
+        return None;
+    };
+    Some((u32::from_be_bytes(*id), body))
+}
+
+/// Converts the values of messages to JSON.
+#[derive(Debug)]
+struct Values {
+    format: MessageFormat,
+    registry: Option<Arc<Registry>>,
+    /// Also has the IDs that the registry does not know, so that it is asked only once.
+    writers: Mutex<FxHashMap<u32, Option<Arc<Writer>>>>,
+}
+
+impl Values {
+    fn writer(&self, id: u32) -> Result<Option<Arc<Writer>>, StorageError> {
+        let mut writers = lock(&self.writers);
+        if let Some(known) = writers.get(&id) {
+            return Ok(known.clone());
+        }
+        let found = self
+            .registry
+            .as_ref()
+            .map_or(Ok(None), |registry| registry.writer(id))?;
+        writers.insert(id, found.clone());
+        Ok(found)
+    }
+
+    /// Only an error of the registry stops a run, because it says nothing about the message.
+    fn to_json(&self, value: &[u8], out: &mut Vec<u8>) -> Result<Result<(), Poison>, StorageError> {
+        let (format, framed) = (self.format.name(), unframe(value));
+        if value.len() > MAX_VALUE {
+            return Ok(Err(text::TOO_LARGE.to_owned()));
+        }
+        if self.format == MessageFormat::Json {
+            return Ok(text::copy(framed.map_or(value, |(_, body)| body), out));
+        }
+        let Some((id, body)) = framed else {
+            return Ok(Err(format!(
+                "does not start with the ID of a schema, which `format={format}` needs"
+            )));
+        };
+        let Some(writer) = self.writer(id)? else {
+            return Ok(Err(format!(
+                "has a schema that the registry does not know: {id}"
+            )));
+        };
+        Ok(match (&*writer, self.format) {
+            (Writer::Avro(_), MessageFormat::Avro)
+            | (Writer::Protobuf(_), MessageFormat::Protobuf)
+            | (Writer::Invalid(_), _) => writer.to_json(body, out),
+            _ => Err(format!(
+                "has a schema for another format than `{format}`: {id}"
+            )),
+        })
+    }
+}
+
+/// What all pieces of a source share.
+#[derive(Debug)]
+pub(crate) struct Decoder {
+    source: Arc<str>,
+    address: String,
+    schema: SchemaRef,
+    batch_rows: usize,
+    values: Values,
+    objects: Arc<dyn TextFormat>,
+    /// The fields that other parts of a message fill, by their index.
+    parts: Vec<(usize, Part)>,
+}
+
+impl Decoder {
+    /// Also returns the drift of the `first` messages.
+    ///
+    /// # Errors
+    /// When the contract does not allow this drift, or the registry fails.
+    pub(crate) fn new(
+        spec: &SourceSpec<'_>,
+        topic: &Topic,
+        registry: Option<Arc<Registry>>,
+        first: Option<&Messages>,
+        options: &ReadOptions,
+    ) -> Result<(Self, Vec<Drift>), StorageError> {
+        let values = Values {
+            format: topic.format,
+            registry,
+            writers: Mutex::default(),
+        };
+        let mut head = Head::default();
+        for value in first.into_iter().flat_map(Messages::values).take(SAMPLE) {
+            let start = head.data.len() as u32;
+            if values.to_json(value, &mut head.data)?.is_ok() {
+                head.records.push(Span {
+                    start,
+                    end: head.data.len() as u32,
+                });
+            }
+            // A small message can be large as JSON.
+            if head.data.len() > MAX_VALUE {
+                break;
+            }
+        }
+        let fields = || {
+            spec.contract
+                .into_iter()
+                .flat_map(|contract| &contract.fields)
+                .map(|field| field.name.as_str())
+        };
+        let parts = fields()
+            .enumerate()
+            .filter_map(|(at, name)| Some((at, Part::of(name, topic)?)))
+            .collect();
+        let elsewhere: Vec<&str> = fields()
+            .filter(|name| Part::of(name, topic).is_some())
+            .collect();
+        let (schema, objects, drift) = runi_formats::json::open(spec, &head, &elsewhere)?;
+        let (source, address, batch_rows) = (
+            spec.name.into(),
+            spec.location.path.clone(),
+            options.rows_for(&schema),
+        );
+        Ok((
+            Self {
+                source,
+                address,
+                schema,
+                batch_rows,
+                values,
+                objects,
+                parts,
+            },
+            drift,
+        ))
+    }
+
+    pub(crate) fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    pub(crate) fn piece(self: &Arc<Self>, seq: u64, messages: Messages) -> Box<dyn Piece> {
+        Box::new(batch::Batches {
+            decoder: Arc::clone(self),
+            seq,
+            messages,
+            next: 0,
+        })
+    }
+
+    pub(crate) fn late_drift(&self) -> Vec<Drift> {
+        self.objects.late_drift()
+    }
+}

@@ -1,0 +1,124 @@
+//! Describes the messages of topics, for commands that make contracts.
+
+use super::Kafka;
+use super::decode::{BUILT_IN, Messages, Writer};
+use super::read::TopicLog;
+use super::registry::Registered;
+use runi_io::StorageError;
+use runi_model::ir::{Location, MessageFormat, Topic};
+
+/// What the values of a topic look like.
+#[derive(Debug)]
+pub enum Described {
+    /// Some messages as JSON lines.
+    Json(Vec<u8>),
+    /// The newest schema, after those that it refers to.
+    Avro(Vec<String>),
+    /// The newest schema, the full name of its first message, and the path and the text of each file that it may import.
+    Protobuf {
+        text: String,
+        message: Option<String>,
+        imports: Vec<(String, String)>,
+    },
+}
+
+impl Kafka {
+    /// The names of the topics of a connection, except for those that start with `_`.
+    ///
+    /// # Errors
+    /// When the environment has no such connection, or its brokers cannot be used.
+    pub fn topics(&self, connection: &str) -> Result<Vec<String>, StorageError> {
+        self.cluster(connection)?.topics()
+    }
+
+    /// The place of a topic, with the format of its newest schema. Without a schema, this is JSON. `None` if the name is invalid.
+    ///
+    /// # Errors
+    /// When the environment has no such connection, or its registry cannot be used.
+    pub fn location(
+        &self,
+        connection: &str,
+        topic: &str,
+    ) -> Result<Option<Location>, StorageError> {
+        let format = self
+            .latest(connection, topic)?
+            .map_or(MessageFormat::Json, |schema| schema.format);
+        Ok(Topic {
+            connection: connection.to_owned(),
+            format,
+            key: None,
+        }
+        .at(&self.cluster(connection)?.brokers, topic))
+    }
+
+    /// The newest schema of a topic. If it has none for Avro or Protobuf, its oldest `rows` JSON objects.
+    ///
+    /// # Errors
+    /// As [`Kafka::topics`] and [`Kafka::location`], and when the topic does not exist.
+    pub fn describe(
+        &self,
+        connection: &str,
+        topic: &str,
+        rows: usize,
+    ) -> Result<Described, StorageError> {
+        match self.latest(connection, topic)? {
+            Some(Registered {
+                format: MessageFormat::Avro,
+                text,
+                references,
+            }) => Ok(Described::Avro(
+                references
+                    .into_iter()
+                    .map(|(_, text)| text)
+                    .chain([text])
+                    .collect(),
+            )),
+            Some(
+                schema @ Registered {
+                    format: MessageFormat::Protobuf,
+                    ..
+                },
+            ) => {
+                let message = Writer::new(&schema)
+                    .first_message()
+                    .map(|message| message.full_name().to_owned());
+                let built_in = BUILT_IN
+                    .iter()
+                    .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
+                Ok(Described::Protobuf {
+                    text: schema.text,
+                    message,
+                    imports: built_in.chain(schema.references).collect(),
+                })
+            }
+            _ => {
+                let (mut lines, mut left) = (Vec::new(), rows);
+                TopicLog::new(self.cluster(connection)?, topic, topic).sample(
+                    |messages: &Messages| {
+                        for object in messages.json_objects().take(left) {
+                            // A line end can only be space between the parts of a valid object.
+                            lines.extend(object.iter().map(|byte| {
+                                if matches!(byte, b'\n' | b'\r') {
+                                    b' '
+                                } else {
+                                    *byte
+                                }
+                            }));
+                            lines.push(b'\n');
+                        }
+                        left = left.saturating_sub(messages.len());
+                        left > 0
+                    },
+                )?;
+                Ok(Described::Json(lines))
+            }
+        }
+    }
+
+    fn latest(&self, connection: &str, topic: &str) -> Result<Option<Registered>, StorageError> {
+        self.cluster(connection)?
+            .registry
+            .as_ref()
+            .map_or(Ok(None), |registry| registry.latest(topic))
+    }
+}

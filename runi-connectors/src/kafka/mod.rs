@@ -1,0 +1,179 @@
+//! Topics of Kafka.
+//!
+//! Runi keeps track of the offsets itself, and never joins a consumer group. A sink stages its messages in a file, and produces them when
+//! the run publishes.
+
+mod client;
+mod decode;
+mod describe;
+mod encode;
+mod fetch;
+mod produce;
+mod read;
+mod registry;
+mod write;
+
+pub use describe::Described;
+
+use client::Cluster;
+use produce::Plan;
+use read::TopicLog;
+use registry::Registry;
+use runi_io::StorageError;
+use runi_io::connector::{Connector, DeliveryGuarantee};
+use runi_io::secret::SecretOrigins;
+use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
+use runi_io::source::{Log, LogSource, OpenSource, ReadOptions, Source, SourceSpec};
+use runi_model::ir::{Brokers, Format, KAFKA, Location, Topic};
+use runi_model::lock;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+/// How to log in to brokers, and to their schema registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KafkaLogin {
+    pub brokers: Brokers,
+    /// The reference of the secret that is the password.
+    pub password: Option<String>,
+    /// Such as `https://user@host:8081`.
+    pub registry: Option<String>,
+    /// As `password`.
+    pub registry_password: Option<String>,
+}
+
+/// The brokers of an environment.
+#[derive(Debug)]
+pub struct Kafka {
+    logins: BTreeMap<String, KafkaLogin>,
+    secrets: SecretOrigins,
+    root: PathBuf,
+    /// They stay connected, because a stream needs them for each batch.
+    clusters: Mutex<BTreeMap<String, Arc<Cluster>>>,
+}
+
+impl Kafka {
+    /// `logins` are by the name of their connection. `root` is the workspace.
+    #[must_use]
+    pub fn new(
+        logins: BTreeMap<String, KafkaLogin>,
+        secrets: SecretOrigins,
+        root: PathBuf,
+    ) -> Self {
+        Self {
+            logins,
+            secrets,
+            root,
+            clusters: Mutex::default(),
+        }
+    }
+
+    fn cluster(&self, connection: &str) -> Result<Arc<Cluster>, StorageError> {
+        let login = self
+            .logins
+            .get(connection)
+            .ok_or_else(|| StorageError::NoConnection {
+                connection: connection.to_owned(),
+            })?;
+        let mut clusters = lock(&self.clusters);
+        if let Some(open) = clusters.get(connection) {
+            return Ok(Arc::clone(open));
+        }
+        let secret = |reference: &Option<String>| {
+            reference
+                .as_ref()
+                .map(|reference| runi_io::secret::password(reference, &self.secrets, &self.root))
+                .transpose()
+        };
+        let registry_password = secret(&login.registry_password)?;
+        let registry = login.registry.as_ref().map(|url| {
+            Arc::new(Registry::new(
+                url,
+                registry_password.as_deref().map(Vec::as_slice),
+            ))
+        });
+        let new = Arc::new(Cluster::new(
+            connection,
+            &login.brokers,
+            secret(&login.password)?.as_deref().map(Vec::as_slice),
+            registry,
+        )?);
+        clusters.insert(connection.to_owned(), Arc::clone(&new));
+        Ok(new)
+    }
+
+    /// The brokers and the name of the topic at an address. A secret only goes to the servers of its own connection.
+    fn find<'a>(
+        &self,
+        connection: &str,
+        address: &'a str,
+    ) -> Result<(Arc<Cluster>, &'a str), StorageError> {
+        let name = address.rsplit('/').next().unwrap_or_default();
+        // After a kill, another environment may publish, in which the name means other brokers.
+        match self
+            .logins
+            .get(connection)
+            .and_then(|login| login.brokers.address(name))
+        {
+            Some(own) if own == address => Ok((self.cluster(connection)?, name)),
+            _ => Err(StorageError::NoConnection {
+                connection: connection.to_owned(),
+            }),
+        }
+    }
+
+    fn open(&self, spec: &SourceSpec<'_>) -> Result<TopicLog, StorageError> {
+        let (cluster, name) = self.find(&topic(spec.location)?.connection, &spec.location.path)?;
+        Ok(TopicLog::new(cluster, name, spec.name))
+    }
+}
+
+fn topic(location: &Location) -> Result<&Topic, StorageError> {
+    match &location.format {
+        Format::Kafka(topic) => Ok(topic),
+        _ => Err(StorageError::NoConnector {
+            path: location.path.clone(),
+        }),
+    }
+}
+
+impl From<Kafka> for Connector {
+    fn from(inner: Kafka) -> Self {
+        let inner = Arc::new(inner);
+        Self::new(KAFKA, |location| location.scheme() == Some(KAFKA))
+            .with_source(inner.clone())
+            .with_log(inner.clone())
+            .with_sink(inner, DeliveryGuarantee::AtLeastOnce)
+    }
+}
+
+impl Source for Kafka {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, StorageError> {
+        self.open(spec)?.read_all(spec, options)
+    }
+}
+
+impl LogSource for Kafka {
+    fn open_log(&self, spec: &SourceSpec<'_>) -> Result<Arc<dyn Log>, StorageError> {
+        Ok(Arc::new(self.open(spec)?))
+    }
+}
+
+impl TransactionalSink for Kafka {
+    type Prepared = Plan;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Plan>>, StorageError> {
+        write::open(spec, self)
+    }
+
+    fn commit(&self, prepared: Vec<Plan>) -> Vec<Result<Ending, StorageError>> {
+        prepared
+            .into_iter()
+            .map(|plan| produce::publish(plan, self))
+            .collect()
+    }
+}

@@ -1,0 +1,79 @@
+//! Stages the messages of a sink in a file of the workspace.
+
+use super::encode::MessageEncoder;
+use super::produce::Plan;
+use super::{Kafka, topic};
+use crate::common::staged;
+use runi_formats::FormatWriter;
+use runi_io::StorageError;
+use runi_io::sink::{Sink, SinkSpec};
+use runi_model::ir::WriteMode;
+
+/// Checks that the topic exists. It needs no claim, because a sink only appends to it.
+pub(super) fn open(
+    spec: &SinkSpec<'_>,
+    kafka: &Kafka,
+) -> Result<Box<dyn Sink<Plan>>, StorageError> {
+    let (settings, address) = (topic(spec.location)?, &spec.location.path);
+    if *spec.mode != WriteMode::Append {
+        return Err(StorageError::sink(
+            spec.name,
+            "a sink can only add messages to a topic",
+        ));
+    }
+    let (cluster, name) = kafka.find(&settings.connection, address)?;
+    if cluster.partitions(name)?.is_none() {
+        let server = cluster.brokers.servers.first().map_or("", String::as_str);
+        let why = format!(
+            "the topic does not exist; create it with `kafka-topics.sh --bootstrap-server {server} --create --topic {name}`"
+        );
+        return Err(StorageError::io("write", address)(std::io::Error::other(
+            why,
+        )));
+    }
+    let schema = super::encode::schema(settings.format, &spec.schema)
+        .map_err(|why| StorageError::sink(spec.name, why))?;
+    let (writer, directory, file) = staged::create_named(&kafka.root, "messages", |path, file| {
+        FormatWriter::with_encoder(spec, path, file, |fields, output| {
+            Ok(Box::new(MessageEncoder::new(output, fields, settings)))
+        })
+    })?;
+    let (connection, batch) = (settings.connection.clone(), spec.run_id.to_owned());
+    let mut plan = Plan {
+        connection,
+        address: address.clone(),
+        file,
+        batch,
+        ..Plan::default()
+    };
+    let (sink, again, name, format) = (
+        spec.name.to_owned(),
+        spec.again,
+        name.to_owned(),
+        settings.format,
+    );
+    Ok(staged::sink(
+        writer,
+        directory,
+        address.clone(),
+        move |written, batch| {
+            (plan.messages, plan.digest) = (written.rows, written.digest.clone());
+            if let Some(text) = schema.as_ref().filter(|_| plan.messages > 0) {
+                let registry =
+                    cluster
+                        .registry
+                        .as_ref()
+                        .ok_or_else(|| StorageError::NoConnection {
+                            connection: plan.connection.clone(),
+                        })?;
+                plan.schema = Some(
+                    registry
+                        .register(&name, format, text)?
+                        .map_err(|why| StorageError::sink(&sink, why))?,
+                );
+            }
+            plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
+            Ok(plan.clone())
+        },
+    ))
+}

@@ -1,0 +1,33 @@
+//! The built-in connectors: local files, object stores, Delta Lake, PostgreSQL, other SQL
+//! databases, Kafka, and plugins.
+//!
+//! Each connector is one module that implements the traits in [`runi_io::connector`]. This crate
+//! does not depend on DataFusion, and the engine does not depend on this crate: an application
+//! builds a registry and passes it to a run.
+//!
+//! # Example
+//!
+//! ```
+//! use runi_model::ir::{Format, Location};
+//!
+//! let connectors = runi_connectors::file_connectors();
+//!
+//! // A Delta table commits a checkpoint with its rows. A Parquet file cannot.
+//! let table = connectors.get(&Location::new("s3://lake/orders", Format::Delta))?;
+//! let file = connectors.get(&Location::new("out/orders.parquet", Format::parquet()))?;
+//! assert!(table.checkpoints().is_some() && file.checkpoints().is_none());
+//! # Ok::<(), runi_io::StorageError>(())
+//! ```
+
+mod common;
+pub mod delta;
+pub mod kafka;
+mod local;
+pub mod object;
+pub mod plugin;
+pub mod postgres;
+mod registration;
+pub mod sql;
+
+pub use common::connections::Login;
+pub use registration::file_connectors;

@@ -1,0 +1,179 @@
+//! Partitions on the local disk. They are staged in their directory, so each file is published by a rename.
+
+use super::LocalStep;
+use super::file::FileStep;
+use crate::common::partitioned::{PartitionStore, ending_of_all, overtaken};
+use rayon::prelude::*;
+use runi_io::path::{FileId, relocate, sync_directory};
+use runi_io::sink::Ending;
+use runi_io::source::local::{display_path, walk};
+use runi_io::{StorageError, if_found, temp};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The resolved path of the directory.
+#[derive(Debug)]
+pub(crate) struct Directory(pub(crate) PathBuf);
+
+/// How to publish a directory.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DirectoryStep {
+    #[serde(with = "runi_io::path::exact")]
+    pub(crate) directory: PathBuf,
+    pub(crate) files: Vec<FileStep>,
+    /// The files to remove, by their names in the directory.
+    pub(crate) outdated: Vec<(String, FileId)>,
+}
+
+impl Directory {
+    /// Checks that `staged` can become the file `target`.
+    fn check(&self, staged: &Path, target: &Path) -> Result<(), StorageError> {
+        for path in target.ancestors().take_while(|path| *path != self.0) {
+            let Ok(found) = path.symlink_metadata() else {
+                continue;
+            };
+            // A link could lead out of the workspace, and sources do not follow it.
+            if !(if path == target {
+                found.is_file()
+            } else {
+                found.is_dir()
+            }) {
+                let why = "a partition needs this name, but a link or another kind of file has it; move that away";
+                return Err(StorageError::io("write", path)(io::Error::new(
+                    io::ErrorKind::AlreadyExists,
+                    why,
+                )));
+            }
+        }
+        self.check_rights(staged, target)
+    }
+
+    /// Checks that the nearest directory of `target` can be changed. This process has created `own`.
+    fn check_rights(&self, own: &Path, target: &Path) -> Result<(), StorageError> {
+        #[cfg(unix)]
+        super::permissions::check_create(
+            own,
+            target
+                .ancestors()
+                .skip(1)
+                .find(|path| path.exists())
+                .unwrap_or(&self.0),
+        )?;
+        Ok(())
+    }
+}
+
+impl PartitionStore<LocalStep> for Directory {
+    fn list(&self) -> Result<Vec<String>, StorageError> {
+        let mut paths = Vec::new();
+        walk(&self.0, false, &mut paths)?;
+        Ok(paths
+            .iter()
+            .map(|path| display_path(&self.0, path))
+            .collect())
+    }
+
+    fn prepare(
+        &mut self,
+        files: &BTreeMap<String, PathBuf>,
+        outdated: &[String],
+    ) -> Result<LocalStep, StorageError> {
+        let mut step = DirectoryStep {
+            directory: self.0.clone(),
+            files: Vec::new(),
+            outdated: Vec::new(),
+        };
+        for (name, staged) in files {
+            let target = self.0.join(name);
+            self.check(staged, &target)?;
+            step.files.push(FileStep::new(staged, &target)?);
+        }
+        for name in outdated {
+            let path = self.0.join(name);
+            files
+                .values()
+                .next()
+                .map_or(Ok(()), |own| self.check_rights(own, &path))?;
+            step.outdated
+                .extend(FileId::of(&path)?.map(|id| (name.clone(), id)));
+        }
+        Ok(LocalStep::Directory(step))
+    }
+}
+
+impl DirectoryStep {
+    /// As [`FileStep::relocate`].
+    pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
+        relocate(&mut self.directory, from, to);
+        for (name, id) in &mut self.outdated {
+            id.follow(FileId::of(&self.directory.join(name))?);
+        }
+        self.files
+            .iter_mut()
+            .try_for_each(|file| file.relocate(from, to))
+    }
+
+    /// Publishes the files that are still staged, and then removes the outdated ones that nobody has changed since.
+    pub(crate) fn publish(&self) -> Result<Ending, StorageError> {
+        // A row may have moved to another partition since, and would be in both.
+        for file in &self.files {
+            if file.is_overtaken()? {
+                return Ok(overtaken());
+            }
+        }
+        let publish = |file: &FileStep| {
+            if let Some(partition) = file.target.parent().filter(|_| file.staged.exists()) {
+                std::fs::create_dir_all(partition)
+                    .map_err(StorageError::io("create", partition))?;
+            }
+            file.publish()
+        };
+        let ending = ending_of_all(self.files.iter().map(publish).collect::<Result<_, _>>()?);
+        // The old rows stay until all new ones are durable.
+        self.sync(self.files.iter().map(|file| file.target.as_path()))?;
+        if ending != Ending::Published {
+            return Ok(ending);
+        }
+        let outdated: Vec<(PathBuf, FileId)> = self
+            .outdated
+            .iter()
+            .map(|(name, id)| (self.directory.join(name), *id))
+            .collect();
+        for (path, id) in &outdated {
+            if FileId::of(path)? == Some(*id) {
+                temp::remove(path)?;
+            }
+            // This fails for a directory that has other files, which is wanted.
+            self.partitions_of(path)
+                .for_each(|partition| drop(std::fs::remove_dir(partition)));
+        }
+        self.sync(outdated.iter().map(|(path, _)| path.as_path()))?;
+        Ok(ending)
+    }
+
+    /// The directories between a file and the directory of the sink, from the inside out.
+    fn partitions_of<'a>(&self, file: &'a Path) -> impl Iterator<Item = &'a Path> {
+        file.ancestors()
+            .skip(1)
+            .take_while(|path| *path != self.directory)
+    }
+
+    /// Syncs the names of these files and of their directories.
+    fn sync<'a>(&'a self, files: impl Iterator<Item = &'a Path>) -> Result<(), StorageError> {
+        // The directory of the sink may be new, too.
+        let directories: BTreeSet<&Path> = files
+            .flat_map(|file| {
+                self.partitions_of(file)
+                    .chain(self.directory.ancestors().take(2))
+            })
+            .collect();
+        let sync = |directory: &Path| {
+            if_found(sync_directory(directory))
+                .map(drop)
+                .map_err(StorageError::io("write", directory))
+        };
+        directories.into_par_iter().try_for_each(sync)
+    }
+}

@@ -1,0 +1,91 @@
+//! Publishes files: replaces a target with a staged file.
+
+use super::permissions::check_replace;
+use runi_io::StorageError;
+use runi_io::path::{FileId, relocate};
+use runi_io::sink::Ending;
+use runi_model::record::NotWritten;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+
+/// The rename of a staged file to its target.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FileStep {
+    #[serde(with = "runi_io::path::exact")]
+    pub(crate) staged: PathBuf,
+    #[serde(with = "runi_io::path::exact")]
+    pub(crate) target: PathBuf,
+    /// The staged file. A rename does not change this.
+    new: FileId,
+    /// The file that it replaces. `None` if there was none.
+    before: Option<FileId>,
+}
+
+impl FileStep {
+    pub(crate) fn new(staged: &Path, target: &Path) -> Result<Self, StorageError> {
+        let gone = || StorageError::io("write", target)(std::io::ErrorKind::NotFound.into());
+        let new = FileId::of(staged)?.ok_or_else(gone)?;
+        #[cfg(unix)]
+        check_replace(staged, target)?;
+        Ok(Self {
+            staged: staged.to_owned(),
+            target: target.to_owned(),
+            new,
+            before: FileId::of(target)?,
+        })
+    }
+
+    /// Adapts the paths after the workspace was moved. On another disk, its files are copies.
+    pub(crate) fn relocate(&mut self, from: &Path, to: &Path) -> Result<(), StorageError> {
+        relocate(&mut self.staged, from, to);
+        relocate(&mut self.target, from, to);
+        let target = FileId::of(&self.target)?;
+        self.new.follow(FileId::of(&self.staged)?);
+        self.new.follow(target);
+        if let Some(before) = &mut self.before {
+            before.follow(target);
+        }
+        Ok(())
+    }
+
+    /// Whether somebody else has changed the target, and the staged file is still waiting.
+    pub(crate) fn is_overtaken(&self) -> Result<bool, StorageError> {
+        let now = FileId::of(&self.target)?;
+        Ok(now != self.before && now != Some(self.new) && self.staged.exists())
+    }
+
+    /// Replaces the target, unless this has already been done, or the target was changed since [`FileStep::new`]. The caller syncs the
+    /// directory.
+    pub(crate) fn publish(&self) -> Result<Ending, StorageError> {
+        let now = FileId::of(&self.target)?;
+        if now == Some(self.new) {
+            return Ok(Ending::Published);
+        }
+        if FileId::of(&self.staged)?.is_none() {
+            // A publish moves the staged file, and leaves its directory until the run log has the run. So if the directory is there, the
+            // output was published, and somebody has moved or replaced it since.
+            let was_published = now != self.before
+                || self.before.is_none() && self.staged.parent().is_some_and(Path::exists);
+            return Ok(if was_published {
+                Ending::Published
+            } else {
+                Ending::NotWritten(NotWritten::Deleted)
+            });
+        }
+        if now != self.before {
+            return Ok(Ending::refused(
+                "was not written: somebody else changed it while the run published",
+            ));
+        }
+        replace(&self.staged, &self.target).map_err(StorageError::io("rename", &self.target))?;
+        Ok(Ending::Published)
+    }
+}
+
+/// Replaces `target` with `staged`. The new file gets the permissions of the previous one.
+fn replace(staged: &Path, target: &Path) -> std::io::Result<()> {
+    if let Ok(previous) = std::fs::metadata(target) {
+        std::fs::set_permissions(staged, previous.permissions())?;
+    }
+    std::fs::rename(staged, target)
+}

@@ -1,0 +1,140 @@
+//! Partitions in an object store. Each file is staged and published like a single object.
+
+use super::write::{Plan, StagedCopy, Version, remove_object, version};
+use super::{ObjectCommit, store, wait};
+use crate::common::partitioned::{PartitionStore, ending_of_all, overtaken};
+use futures::TryStreamExt;
+use object_store::ObjectMeta;
+use runi_io::StorageError;
+use runi_io::sink::Ending;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::PathBuf;
+
+/// The number of objects whose requests run at the same time.
+const AT_ONCE: usize = 8;
+
+/// The objects below an address.
+#[derive(Debug)]
+pub(super) struct Prefix {
+    /// It has no `/` at the end.
+    address: String,
+    staged: Vec<StagedCopy>,
+}
+
+/// What a publish needs.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PrefixPlan {
+    objects: Vec<Plan>,
+    /// The objects to remove, by their addresses.
+    outdated: Vec<(String, Option<Version>)>,
+}
+
+impl Prefix {
+    pub(super) fn new(address: &str) -> Self {
+        Self {
+            address: address.trim_end_matches('/').to_owned(),
+            staged: Vec::new(),
+        }
+    }
+
+    fn address_of(&self, name: &str) -> String {
+        format!("{}/{name}", self.address)
+    }
+}
+
+impl PartitionStore<ObjectCommit> for Prefix {
+    fn list(&self) -> Result<Vec<String>, StorageError> {
+        let (store, prefix) = store(&self.address)?;
+        let listed = prefix.clone();
+        let found = wait(async move { store.list(Some(&listed)).try_collect::<Vec<_>>().await });
+        let name = |meta: &ObjectMeta| {
+            Some(
+                meta.location
+                    .as_ref()
+                    .strip_prefix(prefix.as_ref())?
+                    .trim_start_matches('/')
+                    .to_owned(),
+            )
+        };
+        Ok(found
+            .map_err(StorageError::io("write", &self.address))?
+            .iter()
+            .filter_map(name)
+            .collect())
+    }
+
+    fn prepare(
+        &mut self,
+        files: &BTreeMap<String, PathBuf>,
+        outdated: &[String],
+    ) -> Result<ObjectCommit, StorageError> {
+        let stage = |(name, path): &(&String, &PathBuf)| {
+            let rows = File::open(path).map_err(StorageError::io("read", path))?;
+            let mut staged = StagedCopy::upload(&self.address_of(name), &self.address, rows)?;
+            Ok((staged.prepare()?, staged))
+        };
+        let (objects, staged) = for_all(&files.iter().collect::<Vec<_>>(), stage)?
+            .into_iter()
+            .unzip();
+        self.staged = staged;
+        let outdated = for_all(outdated, |name| {
+            Ok((self.address_of(name), version(&self.address_of(name))?))
+        })?;
+        Ok(ObjectCommit::Partitions(PrefixPlan { objects, outdated }))
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.staged
+            .iter_mut()
+            .for_each(|staged| staged.keep(is_needed));
+    }
+}
+
+impl PrefixPlan {
+    /// Publishes the objects that are still staged, and then removes the outdated ones that nobody has changed since.
+    pub(super) fn publish(&self) -> Result<Ending, StorageError> {
+        // A row may have moved to another partition since, and would be in both.
+        if for_all(&self.objects, Plan::is_overtaken)?.contains(&true) {
+            return for_all(&self.objects, Plan::remove_staged).map(|_| overtaken());
+        }
+        let ending = ending_of_all(for_all(&self.objects, Plan::publish)?);
+        if ending == Ending::Published {
+            let remove = |(address, before): &(String, Option<Version>)| {
+                if before.is_some() && version(address)? == *before {
+                    remove_object(address, store(address)?.1)
+                } else {
+                    Ok(())
+                }
+            };
+            for_all(&self.outdated, remove)?;
+        }
+        Ok(ending)
+    }
+}
+
+/// Works on several items at the same time, because most of the time is needed to wait for the store. The results keep their order.
+fn for_all<T: Sync, R: Send>(
+    items: &[T],
+    work: impl Fn(&T) -> Result<R, StorageError> + Sync,
+) -> Result<Vec<R>, StorageError> {
+    let work = &work;
+    std::thread::scope(|scope| {
+        let parts = items.chunks(items.len().div_ceil(AT_ONCE).max(1));
+        let threads = parts.map(|part| {
+            std::thread::Builder::new().spawn_scoped(scope, move || part.iter().map(work).collect())
+        });
+        let mut results = Vec::new();
+        for thread in threads
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(StorageError::engine("cannot start a thread"))?
+        {
+            let part: Result<Vec<R>, _> = thread.join().map_err(|_| {
+                StorageError::bug("cannot write a partition", "the writer panicked")
+            })?;
+            results.extend(part?);
+        }
+        Ok(results)
+    })
+}

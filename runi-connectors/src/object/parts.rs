@@ -1,0 +1,182 @@
+//! Reads an object in parts. When somebody reads from start to end, the next part is requested before it is needed.
+
+use super::errors::explained;
+use bytes::Bytes;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt};
+use runi_io::runtime::{receive, start};
+use runi_io::source::{Blob, ReadAt};
+use runi_model::lock;
+use std::io;
+use std::ops::Range;
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex, OnceLock};
+
+/// The size of a part, if nobody has announced another one.
+const PART: u64 = 8 << 20;
+
+/// An object, which can be opened more than once.
+#[derive(Debug, Clone)]
+pub(super) struct Content {
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) path: Path,
+    pub(super) size: u64,
+    /// All bytes, if the server does not send ranges.
+    whole: Arc<OnceLock<Bytes>>,
+}
+
+struct OpenObject {
+    content: Content,
+    parts: Mutex<Parts>,
+}
+
+struct Part {
+    start: u64,
+    bytes: Bytes,
+}
+
+/// The parts of an object that are in memory.
+struct Parts {
+    size: u64,
+    /// Nothing is requested in advance from here on.
+    end: u64,
+    current: Option<Part>,
+    /// Readers sometimes go back a few bytes.
+    previous: Option<Part>,
+    /// The start of the next part, and its request.
+    next: Option<(u64, Receiver<object_store::Result<Part>>)>,
+}
+
+impl Content {
+    pub(super) fn new(store: Arc<dyn ObjectStore>, path: Path, size: u64) -> Self {
+        Self {
+            store,
+            path,
+            size,
+            whole: Arc::default(),
+        }
+    }
+
+    /// Sends a request for a range.
+    fn request(&self, range: Range<u64>) -> io::Result<Receiver<object_store::Result<Part>>> {
+        let Self {
+            store, path, whole, ..
+        } = self.clone();
+        start(async move {
+            if let Some(bytes) = whole.get() {
+                return Ok(Part {
+                    start: 0,
+                    bytes: bytes.clone(),
+                });
+            }
+            match store.get_range(&path, range.clone()).await {
+                Err(object_store::Error::NotSupported { .. }) => {
+                    let bytes = store.get(&path).await?.bytes().await?;
+                    Ok(Part {
+                        start: 0,
+                        bytes: whole.get_or_init(|| bytes).clone(),
+                    })
+                }
+                part => Ok(Part {
+                    start: range.start,
+                    bytes: part?,
+                }),
+            }
+        })
+    }
+}
+
+/// On its own, it is a data file of a table, which nobody changes.
+impl Blob for Content {
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
+        let parts = Parts {
+            size: PART,
+            end: self.size,
+            current: None,
+            previous: None,
+            next: None,
+        };
+        Ok(Arc::new(OpenObject {
+            content: self.clone(),
+            parts: Mutex::new(parts),
+        }))
+    }
+
+    fn is_unchanged(&self) -> bool {
+        true
+    }
+}
+
+impl Part {
+    fn end(&self) -> u64 {
+        self.start + self.bytes.len() as u64
+    }
+
+    /// Copies bytes from `offset`. `None` if the part does not contain this offset.
+    fn copy(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
+        let start = usize::try_from(offset.checked_sub(self.start)?).ok()?;
+        let rest = self.bytes.get(start..).filter(|rest| !rest.is_empty())?;
+        let read = rest.len().min(buffer.len());
+        buffer.get_mut(..read)?.copy_from_slice(rest.get(..read)?);
+        Some(read)
+    }
+}
+
+impl Parts {
+    fn copy(&self, buffer: &mut [u8], offset: u64) -> Option<usize> {
+        [&self.current, &self.previous]
+            .into_iter()
+            .flatten()
+            .find_map(|part| part.copy(buffer, offset))
+    }
+}
+
+impl ReadAt for OpenObject {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        let size = self.content.size;
+        if offset >= size || buffer.is_empty() {
+            return Ok(0);
+        }
+        let mut parts = lock(&self.parts);
+        if let Some(read) = parts.copy(buffer, offset) {
+            return Ok(read);
+        }
+        let end = if offset < parts.end { parts.end } else { size };
+        let wanted = offset
+            ..offset
+                .saturating_add(parts.size.max(buffer.len() as u64))
+                .min(end);
+        let next = parts.next.take().filter(|(start, _)| *start == offset);
+        let continues = next.is_some()
+            || parts
+                .current
+                .as_ref()
+                .is_some_and(|current| current.end() == offset);
+        let request =
+            next.map_or_else(|| self.content.request(wanted), |(_, request)| Ok(request))?;
+        let read = receive(&request)?.map_err(explained)?;
+        let end = read.end();
+        parts.previous = parts.current.replace(read);
+        if continues && end < parts.end {
+            let following = end..end.saturating_add(parts.size).min(parts.end);
+            parts.next = Some((end, self.content.request(following)?));
+        }
+        Ok(parts.copy(buffer, offset).unwrap_or(0))
+    }
+
+    fn expect(&self, range: Range<u64>, part: u64) {
+        let mut parts = lock(&self.parts);
+        parts.size = part.clamp(1, PART);
+        parts.end = range.end.min(self.content.size);
+        let first = range.start..range.start.saturating_add(parts.size).min(parts.end);
+        // If this fails, the first read tries again and reports the error.
+        parts.next = if first.is_empty() {
+            None
+        } else {
+            self.content
+                .request(first)
+                .ok()
+                .map(|request| (range.start, request))
+        };
+    }
+}

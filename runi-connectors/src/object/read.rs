@@ -1,0 +1,192 @@
+//! Finds objects.
+
+use super::parts::Content;
+use super::{store, wait};
+use futures::TryStreamExt;
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use runi_io::StorageError;
+use runi_io::source::local::no_input;
+use runi_io::source::{Blob, DELTA_LOG, DataFile, ReadAt, SourceSpec, reject_delta_files};
+use runi_model::glob::{is_glob, literal_prefix, matcher};
+use runi_model::ir::{Compression, is_bucket};
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// The clock of a store can be behind, and S3 reports when a large upload started, not when it ended.
+const TOLERANCE: Duration = Duration::from_secs(600);
+
+#[derive(Debug)]
+struct Object {
+    content: Content,
+    meta: ObjectMeta,
+}
+
+/// A data file of the table at `address`.
+///
+/// # Errors
+/// When the store cannot be used, or `name` is not a valid name.
+pub(crate) fn table_file(address: &str, name: &str, size: u64) -> Result<DataFile, StorageError> {
+    let shown = format!("{}/{name}", address.trim_end_matches('/'));
+    let failed = |error| {
+        StorageError::io("read", &shown)(io::Error::new(io::ErrorKind::InvalidInput, error))
+    };
+    let (store, table) = store(address)?;
+    let path = Path::parse(format!("{table}/{name}")).map_err(failed)?;
+    Ok(DataFile::new(
+        shown,
+        size,
+        Compression::None,
+        Arc::new(Content::new(store, path, size)),
+    ))
+}
+
+/// The objects of a source, sorted by path.
+pub(crate) fn list(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
+    let address = spec.location.path.as_str();
+    let failed = |error| StorageError::io("read", address)(error);
+    let is_pattern = is_glob(address);
+    let start = if is_pattern {
+        literal_prefix(address)
+            .rsplit_once('/')
+            .map_or(address, |(start, _)| start)
+    } else {
+        address
+    };
+    let start = if is_bucket(start) {
+        start.trim_end_matches('/')
+    } else {
+        start
+    };
+    let (store, path) = store(start)?;
+    let root = start
+        .strip_suffix(path.as_ref())
+        .unwrap_or(start)
+        .trim_end_matches('/')
+        .to_owned();
+
+    let mut delta_tables = HashSet::new();
+    let mut below = || {
+        let (store, prefix) = (Arc::clone(&store), path.clone());
+        let mut all: Vec<ObjectMeta> =
+            wait(async move { store.list(Some(&prefix)).try_collect().await }).map_err(failed)?;
+        delta_tables.extend(
+            all.iter()
+                .filter_map(|meta| table_of_log_file(&meta.location)),
+        );
+        // The source itself names the start of the path, so that part may be hidden.
+        all.retain(|meta| {
+            !meta
+                .location
+                .parts()
+                .skip(path.parts().count())
+                .any(|part| part.as_ref().starts_with(['.', '_']))
+        });
+        Ok::<_, StorageError>(all.into_iter())
+    };
+    let mut found: Vec<ObjectMeta> = if is_pattern {
+        let matcher = matcher(address)
+            .ok_or_else(|| spec.bad_input(address, "is not a valid glob pattern"))?;
+        below()?
+            .filter(|meta| matcher.is_match(format!("{root}/{}", meta.location)))
+            .collect()
+    } else {
+        let (store, path) = (Arc::clone(&store), path.clone());
+        match wait(async move { store.head(&path).await }) {
+            Ok(meta) => vec![meta],
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+            // As on a disk, a directory stands for all files of the format in it and below.
+            Err(_) if is_bucket(address) => {
+                // Some stores list a directory as an empty object.
+                let files =
+                    below()?.filter(|meta| meta.size > 0 || meta.location.extension().is_some());
+                spec.files_of_directory(files.collect(), |meta| meta.location.as_ref().into())?
+            }
+            Err(_) => Vec::new(),
+        }
+    };
+    if found.is_empty() {
+        return Err(no_input(spec));
+    }
+
+    let base = std::path::Path::new(path.as_ref());
+    let listed = found
+        .iter()
+        .filter(|meta| meta.location != path)
+        .map(|meta| std::path::Path::new(meta.location.as_ref()));
+    reject_delta_files(spec, base, listed, |directory| {
+        let key = directory.to_string_lossy();
+        if directory.starts_with(base) {
+            Ok(delta_tables.contains(&*key))
+        } else {
+            has_delta_log(Arc::clone(&store), &key).map_err(failed)
+        }
+    })?;
+
+    found.sort_by(|a, b| a.location.cmp(&b.location));
+    let file = |meta: ObjectMeta| {
+        let name = format!("{root}/{}", meta.location);
+        let content = Content::new(Arc::clone(&store), meta.location.clone(), meta.size);
+        DataFile::new(
+            name,
+            meta.size,
+            spec.compression(),
+            Arc::new(Object { content, meta }),
+        )
+    };
+    Ok(found.into_iter().map(file).collect())
+}
+
+/// The prefix of the Delta table whose log contains `object`.
+fn table_of_log_file(object: &Path) -> Option<String> {
+    let depth = object.parts().position(|part| part.as_ref() == DELTA_LOG)?;
+    Some(Path::from_iter(object.parts().take(depth)).into())
+}
+
+/// Looks for a Delta log in a directory above the prefix of a source.
+fn has_delta_log(store: Arc<dyn ObjectStore>, directory: &str) -> io::Result<bool> {
+    let log = Path::parse(format!("{directory}/{DELTA_LOG}")).map_err(io::Error::other)?;
+    match wait(async move { store.list(Some(&log)).try_next().await }) {
+        Ok(first) => Ok(first.is_some()),
+        // The credentials may be limited to the prefix of the source.
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::PermissionDenied | io::ErrorKind::NotFound
+            ) =>
+        {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+impl Blob for Object {
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
+        self.content.open()
+    }
+
+    fn is_unchanged(&self) -> bool {
+        let Content { store, path, .. } = self.content.clone();
+        // In a listing, Azure leaves out the quotes of the tag, and other stores give the time in milliseconds.
+        let tag = |meta: &ObjectMeta| {
+            meta.e_tag
+                .as_ref()
+                .map(|tag| tag.trim_matches('"').to_owned())
+        };
+        let version = |meta: &ObjectMeta| (meta.size, tag(meta), meta.last_modified.timestamp());
+        wait(async move { store.head(&path).await })
+            .is_ok_and(|now| version(&now) == version(&self.meta))
+    }
+
+    fn changed_at(&self) -> Option<SystemTime> {
+        SystemTime::from(self.modified_at()?).checked_add(TOLERANCE)
+    }
+
+    fn modified_at(&self) -> Option<chrono::DateTime<chrono::Utc>> {
+        // Web servers that do not tell the time get the year 1970.
+        Some(self.meta.last_modified).filter(|modified| modified.timestamp() > 0)
+    }
+}

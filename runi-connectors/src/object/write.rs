@@ -1,0 +1,346 @@
+//! Writes objects. The rows are first stored under a name that no reader looks for, and then copied in the store, which is atomic.
+
+use super::{ObjectCommit, store, wait};
+use arrow::array::RecordBatch;
+use object_store::path::Path;
+use object_store::{
+    Attribute, AttributeValue, Attributes, GetOptions, ObjectStore, ObjectStoreExt,
+    PutMultipartOptions, WriteMultipart,
+};
+use runi_formats::FormatWriter;
+use runi_io::sink::{Batch, Ending, Published, Sink, SinkSpec, Staged, StagedOutput};
+use runi_io::{StorageError, if_found};
+use runi_model::record::NotWritten;
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// The size of one part of an upload.
+const PART: usize = 8 << 20;
+
+/// S3 copies no larger object by itself.
+const LARGEST_COPY: u64 = 5_000_000_000;
+
+/// The attribute of an object with the ID of its upload.
+const ID: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowed("runi"));
+
+#[derive(Debug)]
+struct OpenObject {
+    address: String,
+    writer: FormatWriter,
+    /// The same file, to read it later.
+    rows: File,
+}
+
+/// What a publish needs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    address: String,
+    staged: String,
+    id: String,
+    /// The version of the object that will be replaced.
+    before: Option<String>,
+}
+
+#[derive(Debug)]
+struct StagedObject {
+    published: Published,
+    copy: StagedCopy,
+}
+
+/// The rows of an object under a temporary name. Dropping it removes them, unless a publish journal needs them.
+#[derive(Debug)]
+pub(super) struct StagedCopy {
+    plan: Plan,
+    is_needed: bool,
+}
+
+pub(super) fn open(spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<ObjectCommit>>, StorageError> {
+    let address = spec.location.path.clone();
+    let file = tempfile::tempfile().map_err(StorageError::io("create", &address))?;
+    let rows = file
+        .try_clone()
+        .map_err(StorageError::io("create", &address))?;
+    // A wrong address or password fails before any row is read.
+    version(&address)?;
+    Ok(Box::new(OpenObject {
+        writer: FormatWriter::new(spec, &address, file)?,
+        address,
+        rows,
+    }))
+}
+
+/// The version of an object and the ID of its upload.
+pub(super) type Version = (Option<String>, Option<String>);
+
+/// `None` if the object does not exist.
+pub(super) fn version(address: &str) -> Result<Option<Version>, StorageError> {
+    let (store, path) = store(address)?;
+    let found = wait(async move {
+        store
+            .get_opts(
+                &path,
+                GetOptions {
+                    head: true,
+                    ..GetOptions::default()
+                },
+            )
+            .await
+    });
+    let found = if_found(found).map_err(StorageError::io("write", address))?;
+    Ok(found.map(|found| {
+        (
+            found.meta.e_tag.clone(),
+            found.attributes.get(&ID).map(|id| id.as_ref().to_owned()),
+        )
+    }))
+}
+
+impl Sink<ObjectCommit> for OpenObject {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        self.writer.write(batch)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Staged<ObjectCommit>, StorageError> {
+        let Self {
+            address,
+            writer,
+            mut rows,
+        } = *self;
+        let published = writer.finish()?;
+        rows.rewind().map_err(StorageError::io("read", &address))?;
+        let directory = address
+            .rsplit_once('/')
+            .map_or("", |(directory, _)| directory);
+        Ok(Box::new(StagedObject {
+            published,
+            copy: StagedCopy::upload(&address, directory, rows)?,
+        }))
+    }
+}
+
+impl StagedCopy {
+    /// Uploads the rows for `address` to a hidden object below the address `directory`. It has no extension, so no pattern finds it.
+    pub(super) fn upload(address: &str, directory: &str, rows: File) -> Result<Self, StorageError> {
+        let id = Uuid::now_v7().to_string();
+        let (store, staged) = store(&format!("{directory}/.runi/{id}"))?;
+        let plan = Plan {
+            address: address.to_owned(),
+            staged: staged.to_string(),
+            id: id.clone(),
+            before: None,
+        };
+        let attributes = Attributes::from_iter([(ID, AttributeValue::from(id))]);
+        wait(upload(store, staged, attributes, rows))
+            .map_err(StorageError::io("write", address))?;
+        Ok(Self {
+            plan,
+            is_needed: false,
+        })
+    }
+
+    /// Notes which object is there now.
+    pub(super) fn prepare(&mut self) -> Result<Plan, StorageError> {
+        self.plan.before = version(&self.plan.address)?.and_then(|(tag, _)| tag);
+        Ok(self.plan.clone())
+    }
+
+    pub(super) fn keep(&mut self, is_needed: bool) {
+        self.is_needed = is_needed;
+    }
+}
+
+/// Writes a file to an object. A large one is sent in parts.
+pub(crate) async fn upload(
+    store: Arc<dyn ObjectStore>,
+    path: Path,
+    attributes: Attributes,
+    mut rows: File,
+) -> object_store::Result<()> {
+    let failed = |source: io::Error| object_store::Error::Generic {
+        store: "file",
+        source: Box::new(source),
+    };
+    let size = rows.metadata().map_err(failed)?.len();
+    if size <= PART as u64 {
+        let mut bytes = Vec::new();
+        rows.read_to_end(&mut bytes).map_err(failed)?;
+        return store
+            .put_opts(&path, bytes.into(), attributes.into())
+            .await
+            .map(drop);
+    }
+    let options = PutMultipartOptions {
+        attributes,
+        ..PutMultipartOptions::default()
+    };
+    let mut upload = WriteMultipart::new_with_chunk_size(
+        store.put_multipart_opts(&path, options).await?,
+        part_size(size),
+    );
+    let mut part = vec![0; PART];
+    loop {
+        let read = rows.read(&mut part).map_err(failed)?;
+        let Some(bytes) = part.get(..read).filter(|bytes| !bytes.is_empty()) else {
+            break;
+        };
+        upload.wait_for_capacity(4).await?;
+        upload.write(bytes);
+    }
+    upload.finish().await.map(|_| ())
+}
+
+impl StagedOutput<ObjectCommit> for StagedObject {
+    fn published(&self) -> Published {
+        self.published.clone()
+    }
+
+    fn prepare(&mut self, _: &Batch) -> Result<ObjectCommit, StorageError> {
+        self.copy.prepare().map(ObjectCommit::Object)
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.copy.keep(is_needed);
+    }
+}
+
+impl Drop for StagedCopy {
+    fn drop(&mut self) {
+        if !self.is_needed
+            && let Err(error) = self.plan.remove_staged()
+        {
+            tracing::warn!(address = self.plan.address, %error, "cannot remove a temporary object");
+        }
+    }
+}
+
+/// An object with this name in the store of `address`.
+fn object(address: &str, name: &str) -> Result<Path, StorageError> {
+    Path::parse(name).map_err(|error| {
+        StorageError::io("write", address)(io::Error::new(io::ErrorKind::InvalidInput, error))
+    })
+}
+
+/// Removes an object in the store of `address`, if it exists.
+pub(super) fn remove_object(address: &str, path: Path) -> Result<(), StorageError> {
+    let (store, _) = store(address)?;
+    if_found(wait(async move { store.delete(&path).await }))
+        .map(drop)
+        .map_err(StorageError::io("write", address))
+}
+
+impl Plan {
+    /// Whether somebody else has written to the address since the plan was made.
+    pub(super) fn is_overtaken(&self) -> Result<bool, StorageError> {
+        let (tag, id) = version(&self.address)?.unwrap_or_default();
+        Ok(id.as_ref() != Some(&self.id) && tag != self.before)
+    }
+
+    pub(super) fn remove_staged(&self) -> Result<(), StorageError> {
+        remove_object(&self.address, object(&self.address, &self.staged)?)
+    }
+
+    /// Copies the staged object to its address, unless this has already been done, or somebody else has written there.
+    pub(super) fn publish(&self) -> Result<Ending, StorageError> {
+        let now = version(&self.address)?;
+        let is_done = now
+            .as_ref()
+            .is_some_and(|(_, id)| id.as_ref() == Some(&self.id));
+        if !is_done {
+            if now.and_then(|(tag, _)| tag) != self.before {
+                self.remove_staged()?;
+                return Ok(Ending::refused(
+                    "was not written: somebody else changed it while the run published",
+                ));
+            }
+            let ((store, path), staged) =
+                (store(&self.address)?, object(&self.address, &self.staged)?);
+            match wait(copy(store, staged, path, LARGEST_COPY)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    return Ok(Ending::NotWritten(NotWritten::Deleted));
+                }
+                copied => copied.map_err(StorageError::io("write", &self.address))?,
+            }
+        }
+        self.remove_staged()?;
+        Ok(Ending::Published)
+    }
+}
+
+/// Copies an object. One with more than `limit` bytes passes through this machine. Readers see it only when it is complete, too.
+async fn copy(
+    store: Arc<dyn ObjectStore>,
+    from: Path,
+    to: Path,
+    limit: u64,
+) -> object_store::Result<()> {
+    let found = store
+        .get_opts(
+            &from,
+            GetOptions {
+                head: true,
+                ..GetOptions::default()
+            },
+        )
+        .await?;
+    let size = found.meta.size;
+    if size <= limit {
+        return store.copy(&from, &to).await;
+    }
+    let options = PutMultipartOptions {
+        attributes: found.attributes,
+        ..PutMultipartOptions::default()
+    };
+    let part = part_size(size);
+    let mut upload =
+        WriteMultipart::new_with_chunk_size(store.put_multipart_opts(&to, options).await?, part);
+    for start in (0..size).step_by(part) {
+        upload.wait_for_capacity(4).await?;
+        upload.put(
+            store
+                .get_range(&from, start..size.min(start + part as u64))
+                .await?,
+        );
+    }
+    upload.finish().await.map(drop)
+}
+
+/// An upload can have 10,000 parts.
+fn part_size(bytes: u64) -> usize {
+    usize::try_from(bytes.div_ceil(10_000))
+        .unwrap_or(usize::MAX)
+        .max(PART)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use object_store::memory::InMemory;
+
+    #[test]
+    fn an_object_that_the_store_cannot_copy_keeps_its_bytes_and_its_id() {
+        let (store, from, to) = (
+            Arc::new(InMemory::new()),
+            Path::from("from"),
+            Path::from("to"),
+        );
+        let bytes: Vec<u8> = (0..PART * 2 + 5).map(|at| (at % 251) as u8).collect();
+        let expected = bytes.clone();
+        let (id, copied) = wait(async move {
+            store
+                .put_opts(
+                    &from,
+                    bytes.into(),
+                    Attributes::from_iter([(ID, "7")]).into(),
+                )
+                .await?;
+            copy(Arc::clone(&store) as _, from, to.clone(), 100).await?;
+            let found = store.get(&to).await?;
+            Ok((found.attributes.get(&ID).cloned(), found.bytes().await?))
+        })
+        .unwrap();
+        assert!(id == Some("7".into()) && copied == expected);
+    }
+}

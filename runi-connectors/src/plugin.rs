@@ -1,0 +1,312 @@
+//! The connectors of plugins.
+//!
+//! A source asks for one page after the other. A sink stages its rows, and passes them on in batches when the run publishes. If this is
+//! interrupted, the next run passes all of them on again, with the same names of batches.
+
+use crate::common::staged;
+use arrow::ipc::reader::FileReader;
+use runi_formats::plugin::rows::{encode, wrong};
+use runi_formats::plugin::{Pages, check_reads};
+use runi_io::StorageError;
+use runi_io::connector::{Connector, DeliveryGuarantee};
+use runi_io::secret::{SecretOrigin, SecretOrigins, password};
+use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
+use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
+use runi_model::ir::{Format, Location, PLUGIN, Plugin, PluginType};
+use runi_model::lock;
+use runi_plugin::{PluginError, PluginHost, PluginRequest};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, Weak};
+
+/// The maximum number of rows in one call of a sink.
+const BATCH_ROWS: usize = 8192;
+
+/// The connectors of the plugins of a workspace.
+pub struct Plugins {
+    plugins: Vec<Arc<Plugin>>,
+    origin: Box<FindSecret>,
+    root: PathBuf,
+    /// The sources that are open. A run may open one twice, and must get the same rows.
+    open: Mutex<Vec<(Location, Weak<Pages>)>>,
+}
+
+type FindSecret = dyn Fn(&str) -> Option<SecretOrigin> + Send + Sync;
+
+impl fmt::Debug for Plugins {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plugins")
+            .field("plugins", &self.plugins)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A connector with its options and secrets.
+struct Connection<'a> {
+    used: &'a PluginType,
+    host: PluginHost,
+    options: Vec<(String, String)>,
+}
+
+impl Connection<'_> {
+    fn options_with(&self, name: &str, value: Option<&String>) -> Vec<(String, String)> {
+        self.options
+            .iter()
+            .cloned()
+            .chain(value.map(|value| (name.to_owned(), value.clone())))
+            .collect()
+    }
+
+    /// A plugin may quote a request in its error.
+    fn without_secrets(&self, error: PluginError) -> PluginError {
+        self.options
+            .iter()
+            .filter(|(name, _)| self.used.secrets.contains_key(name))
+            .fold(error, |error, (_, secret)| error.without(secret))
+    }
+}
+
+impl Plugins {
+    /// `origin` tells where a secret comes from, by its reference. `root` is the workspace.
+    #[must_use]
+    pub fn new(
+        plugins: Vec<Arc<Plugin>>,
+        root: PathBuf,
+        origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            plugins,
+            origin: Box::new(origin),
+            root,
+            open: Mutex::default(),
+        }
+    }
+
+    /// The code and the hosts are always those of the workspace. So a plugin that was corrected completes the publish at which it has failed.
+    fn connect<'a>(&self, location: &'a Location) -> Result<Connection<'a>, StorageError> {
+        let missing = || StorageError::NoConnector {
+            path: location.path.clone(),
+        };
+        let used = location.plugin_connector().ok_or_else(missing)?;
+        let plugin = self
+            .plugins
+            .iter()
+            .find(|plugin| plugin.name == used.plugin.name)
+            .ok_or_else(missing)?;
+        let mut more = vec![(
+            "path".to_owned(),
+            location
+                .path
+                .splitn(4, '/')
+                .last()
+                .unwrap_or_default()
+                .to_owned(),
+        )];
+        for (name, reference) in &used.secrets {
+            let origins: SecretOrigins = (self.origin)(reference)
+                .map(|origin| (reference.clone(), origin))
+                .into_iter()
+                .collect();
+            more.push((
+                name.clone(),
+                String::from_utf8_lossy(&password(reference, &origins, &self.root)?).into_owned(),
+            ));
+        }
+        Ok(Connection {
+            used,
+            host: PluginHost::new(Arc::clone(plugin)),
+            options: runi_formats::plugin::options(used, more),
+        })
+    }
+
+    fn fetch(&self, spec: &SourceSpec<'_>) -> Result<Pages, StorageError> {
+        let (connection, path) = (self.connect(spec.location)?, &spec.location.path);
+        check_reads(spec, connection.used)?;
+        if path.contains('*') {
+            return Err(spec.bad_input(
+                path,
+                "stands for all intervals, but a connector reads one at a time",
+            ));
+        }
+        let (name, mut pages) = (format!("{}.read", connection.used.name), Pages::new()?);
+        let failed = |error| StorageError::Plugin {
+            reading: Some((spec.name.to_owned(), path.clone())),
+            error: Box::new(connection.without_secrets(error)),
+        };
+        let (mut cursor, mut seen) = (None, BTreeSet::new());
+        while !spec.interrupt.load(Relaxed) {
+            let call = PluginRequest {
+                name: &name,
+                options: &connection.options_with("cursor", cursor.as_ref()),
+                input: &[],
+                is_connector: true,
+            };
+            let rows = match pages.add(&connection.host, connection.used, call, path) {
+                Err(StorageError::Plugin { error, .. }) => return Err(failed(*error)),
+                rows => rows?,
+            };
+            let Some(next) = rows
+                .schema_ref()
+                .metadata()
+                .get("cursor")
+                .filter(|next| !next.is_empty())
+            else {
+                return Ok(pages);
+            };
+            if !seen.insert(*blake3::hash(next.as_bytes()).as_bytes()) {
+                return Err(failed(PluginError::new(
+                    &connection.used.plugin,
+                    &name,
+                    wrong("the same cursor twice, so it would never end"),
+                )));
+            }
+            cursor = Some(next.clone());
+        }
+        Err(StorageError::Interrupted)
+    }
+
+    fn deliver(&self, plan: Plan) -> Result<Ending, StorageError> {
+        let unreadable = || StorageError::io("read", &plan.file);
+        // A journal stays while any of its outputs fails, and each run carries it out again.
+        let receipt = runi_state::path_without_links(&self.root, &plan.file)
+            .map_err(unreadable())?
+            .with_extension("delivered");
+        if receipt.exists() {
+            return Ok(Ending::Published);
+        }
+        let Some(file) =
+            staged::unchanged(&self.root, &plan.file, &plan.digest).map_err(unreadable())?
+        else {
+            return Ok(Ending::refused(
+                "was not written: its staged rows are gone, or were changed",
+            ));
+        };
+        let connection = self.connect(&plan.location)?;
+        let (name, mut number) = (format!("{}.write", connection.used.name), 0);
+        let damaged = || StorageError::engine(format!("cannot read `{}`", plan.file));
+        for rows in FileReader::try_new_buffered(file, None).map_err(damaged())? {
+            let rows = rows.map_err(damaged())?;
+            for start in (0..rows.num_rows()).step_by(BATCH_ROWS) {
+                number += 1;
+                let input = encode(&rows.slice(start, BATCH_ROWS.min(rows.num_rows() - start)))
+                    .map_err(damaged())?;
+                let options =
+                    connection.options_with("batch", Some(&format!("{}-{number}", plan.batch)));
+                let sent = connection.host.call(PluginRequest {
+                    name: &name,
+                    options: &options,
+                    input: &input,
+                    is_connector: true,
+                });
+                sent.map_err(|error| connection.without_secrets(error))?;
+            }
+        }
+        if let Err(error) = File::create_new(&receipt) {
+            tracing::warn!(%error, "cannot note that rows were delivered");
+        }
+        Ok(Ending::Published)
+    }
+}
+
+impl From<Plugins> for Connector {
+    fn from(inner: Plugins) -> Self {
+        let inner = Arc::new(inner);
+        Self::new(PLUGIN, |location| location.scheme() == Some(PLUGIN))
+            .with_source(inner.clone())
+            .with_sink(inner, DeliveryGuarantee::AtLeastOnce)
+    }
+}
+
+impl Source for Plugins {
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, StorageError> {
+        let find = || {
+            lock(&self.open)
+                .iter()
+                .filter(|(location, _)| location == spec.location)
+                .find_map(|(_, pages)| pages.upgrade())
+        };
+        let pages = match find() {
+            Some(pages) => pages,
+            None => {
+                let fetched = Arc::new(self.fetch(spec)?);
+                // If another run was faster, both use its rows, so that each finds the same ones again.
+                let mut open = lock(&self.open);
+                open.retain(|(_, pages)| pages.strong_count() > 0);
+                let other = open
+                    .iter()
+                    .filter(|(location, _)| location == spec.location)
+                    .find_map(|(_, pages)| pages.upgrade());
+                other.unwrap_or_else(|| {
+                    open.push((spec.location.clone(), Arc::downgrade(&fetched)));
+                    fetched
+                })
+            }
+        };
+        pages.open(
+            spec,
+            options,
+            vec![(pages.as_input(&spec.location.path)?, None)],
+        )
+    }
+}
+
+impl TransactionalSink for Plugins {
+    type Prepared = Plan;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Plan>>, StorageError> {
+        // After the decision of the run, a missing secret or program would block the output until somebody corrects it.
+        let connection = self.connect(spec.location)?;
+        connection.host.prepare()?;
+        let file = Location::new("", Format::Arrow);
+        let (writer, directory, file) = staged::create(
+            &SinkSpec {
+                location: &file,
+                ..spec.clone()
+            },
+            &self.root,
+        )?;
+        let mut plan = Plan {
+            location: spec.location.clone(),
+            file,
+            digest: String::new(),
+            batch: spec.run_id.to_owned(),
+        };
+        let (sink, again) = (spec.name.to_owned(), spec.again);
+        Ok(staged::sink(
+            writer,
+            directory,
+            spec.location.path.clone(),
+            move |written, batch| {
+                plan.digest.clone_from(&written.digest);
+                plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);
+                Ok(plan.clone())
+            },
+        ))
+    }
+
+    fn commit(&self, prepared: Vec<Plan>) -> Vec<Result<Ending, StorageError>> {
+        prepared
+            .into_iter()
+            .map(|plan| self.deliver(plan))
+            .collect()
+    }
+}
+
+/// All that a publish needs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Plan {
+    location: Location,
+    /// The staged rows, relative to the workspace.
+    file: String,
+    digest: String,
+    /// What the names of the batches begin with.
+    batch: String,
+}

@@ -1,0 +1,295 @@
+//! What the catalog of a database says about a table.
+
+use super::Table;
+use super::session::Session;
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, TimeUnit};
+use arrow::util::display::array_value_to_string;
+use runi_formats::pgcopy::Encoding;
+use runi_io::StorageError;
+use runi_io::source::{Comparator, Comparison, SourceSpec};
+use runi_model::ir::DELETED_FIELD;
+use runi_model::sql::{literal, quote_name};
+use std::sync::Arc;
+use tokio_postgres::Row;
+
+/// Defines `underlying(id)`: the relation `$1`, its partitions and inheritance children, and the
+/// relations behind its views and rules, recursively.
+pub(super) const UNDERLYING_RELATIONS: &str = "
+    with recursive underlying(id) as (
+        select to_regclass($1)::oid
+        union
+        select child from underlying, lateral (
+            select inhrelid from pg_inherits where inhparent = id
+            union all
+            select refobjid from pg_rewrite join pg_depend on objid = pg_rewrite.oid
+            where ev_class = id and classid = 'pg_rewrite'::regclass
+                and refclassid = 'pg_class'::regclass
+        ) children(child)
+    )";
+
+/// A table or a view.
+pub(super) struct Relation {
+    /// Whether `copy` does the same as `insert`. It ignores rules, and the server refuses it for most views and for row-level security.
+    pub(super) takes_copy: bool,
+    pub(super) columns: Vec<TableColumn>,
+    /// The columns of each unique index. An index of a table does not count for the tables that inherit from it.
+    pub(super) unique: Vec<Vec<String>>,
+}
+
+impl Relation {
+    /// Adds the column [`DELETED_FIELD`] if only the contract has it, and returns whether it did. So the contract of a stream also reads the
+    /// table as a whole.
+    pub(super) fn add_deleted(&mut self, spec: &SourceSpec<'_>) -> bool {
+        let place = |name: &str| {
+            spec.contract?
+                .fields
+                .iter()
+                .position(|field| field.name == name)
+        };
+        let Some(own) = place(DELETED_FIELD).filter(|_| {
+            self.columns
+                .iter()
+                .all(|column| column.name != DELETED_FIELD)
+        }) else {
+            return false;
+        };
+        // In another place, it would be drift.
+        let at = self
+            .columns
+            .iter()
+            .position(|column| place(&column.name) > Some(own))
+            .unwrap_or(self.columns.len());
+        let (name, ty, base) = (
+            DELETED_FIELD.to_owned(),
+            "boolean".to_owned(),
+            "bool".to_owned(),
+        );
+        let column = TableColumn {
+            name,
+            ty,
+            scalar: base.clone(),
+            base,
+            is_nested: false,
+            is_array: false,
+            is_required: true,
+            is_generated: false,
+            has_default: false,
+        };
+        self.columns.insert(at, column);
+        true
+    }
+}
+
+pub(super) struct TableColumn {
+    pub(super) name: String,
+    /// As in `create table`.
+    pub(super) ty: String,
+    /// The name of the type without its settings. For a domain, that of the type below it.
+    pub(super) base: String,
+    /// As `base`, but for an array, the type of its elements.
+    pub(super) scalar: String,
+    is_nested: bool,
+    pub(super) is_array: bool,
+    pub(super) is_required: bool,
+    pub(super) is_generated: bool,
+    pub(super) has_default: bool,
+}
+
+impl TableColumn {
+    fn new(row: &Row) -> Result<Self, tokio_postgres::Error> {
+        let category: String = row.try_get("category")?;
+        Ok(Self {
+            name: row.try_get("name")?,
+            ty: row.try_get("type")?,
+            base: row.try_get("base")?,
+            scalar: row.try_get("scalar")?,
+            is_nested: category == "A" || category == "C",
+            is_array: category == "A",
+            is_required: row.try_get("required")?,
+            is_generated: row.try_get("generated")?,
+            has_default: row.try_get("has_default")?,
+        })
+    }
+
+    /// The expression that `copy` sends, and its encoding, for values that get the type `ty`.
+    pub(super) fn sent(&self, ty: &DataType) -> (String, Encoding) {
+        let name = quote_name(&self.name);
+        if self.is_array && self.has_json() && Encoding::JsonArray.fits(ty) {
+            return (format!("to_json({name}::text[])"), Encoding::JsonArray);
+        }
+
+        let encoding = match self.base.as_str() {
+            "int2" | "int4" | "int8" => Encoding::Integer,
+            "bool" => Encoding::Boolean,
+            "numeric" => Encoding::Numeric,
+            "date" => Encoding::Date,
+            "timestamp" => Encoding::Timestamp { has_zone: false },
+            "timestamptz" => Encoding::Timestamp { has_zone: true },
+            _ => Encoding::Text,
+        };
+        if encoding.fits(ty) {
+            return (name, encoding);
+        }
+        let text = match self.base.as_str() {
+            "text" | "varchar" | "json" => name,
+            "bytea" => format!("encode({name}, 'hex')"),
+            "money" => format!("{name}::numeric::text"),
+            "bpchar" | "uuid" | "jsonb" | "float4" | "float8" | "time" => format!("{name}::text"),
+            _ if encoding != Encoding::Text && encoding != Encoding::Boolean => {
+                format!("{name}::text")
+            }
+            _ if self.is_nested => format!("to_json({name})"),
+            // For some types, a cast returns another text than `copy`.
+            _ => format!("case when {name} is not null then concat({name}) end"),
+        };
+        (text, Encoding::Text)
+    }
+
+    /// Whether its values, or their elements, are JSON.
+    pub(super) fn has_json(&self) -> bool {
+        ["json", "jsonb"].contains(&self.scalar.as_str())
+    }
+
+    /// Whether [`Self::sent`] returns the text of its type.
+    pub(super) fn is_text(&self) -> bool {
+        ["text", "varchar", "json", "jsonb", "uuid"].contains(&self.base.as_str())
+    }
+
+    /// Whether different values are still different when they have the type `ty`. Several texts can be the same number, and several nulls do not
+    /// violate a unique index.
+    pub(super) fn keeps_apart(&self, ty: &DataType) -> bool {
+        let is_same = match self.sent(ty).1 {
+            Encoding::Integer | Encoding::Boolean | Encoding::Date => true,
+            _ => ty.is_string() && ["text", "varchar", "uuid"].contains(&self.base.as_str()),
+        };
+        is_same && self.is_required
+    }
+
+    /// The condition for rows that the scenario needs. `None` if the database would compare other values than Runi.
+    pub(super) fn condition(&self, comparison: &Comparison) -> Option<String> {
+        let ty = match (self.base.as_str(), comparison.value.data_type()) {
+            ("int2" | "int4" | "int8", ty) if ty.is_signed_integer() => "int8",
+            ("numeric", ty) if ty.is_integer() || matches!(ty, DataType::Decimal128(..)) => {
+                "numeric"
+            }
+            ("date", DataType::Date32) => "date",
+            ("timestamp", DataType::Timestamp(unit, None)) if *unit != TimeUnit::Nanosecond => {
+                "timestamp"
+            }
+            ("timestamptz", DataType::Timestamp(unit, Some(_)))
+                if *unit != TimeUnit::Nanosecond =>
+            {
+                "timestamptz"
+            }
+            ("text" | "varchar", ty)
+                if ty.is_string() && comparison.operator == Comparator::Equal =>
+            {
+                "text"
+            }
+            _ => return None,
+        };
+        // In UTC, the text of every instant is exact.
+        let value = match comparison.value.data_type() {
+            DataType::Timestamp(unit, Some(_)) => cast(
+                &comparison.value,
+                &DataType::Timestamp(*unit, Some("UTC".into())),
+            )
+            .ok()?,
+            _ => Arc::clone(&comparison.value),
+        };
+        let value = array_value_to_string(&value, 0).ok()?;
+        // PostgreSQL writes years before 1 and after 9999 in another way.
+        if comparison.value.data_type().is_temporal()
+            && !value.starts_with(|c: char| c.is_ascii_digit())
+        {
+            return None;
+        }
+        Some(format!(
+            "{} {} {}::{ty}",
+            quote_name(&self.name),
+            comparison.operator.sql(),
+            literal(&value)
+        ))
+    }
+
+    /// An expression that can be compared, because some types have no equality.
+    pub(super) fn comparable(&self, row: &str) -> String {
+        let name = format!("{row}.{}", quote_name(&self.name));
+        if ["json", "xml", "point", "polygon"].contains(&self.scalar.as_str()) {
+            format!("{name}::text")
+        } else {
+            name
+        }
+    }
+}
+
+/// `name` is as in SQL.
+pub(super) fn exists(session: &Session, name: &str) -> Result<bool, StorageError> {
+    Ok(!session
+        .query("select where to_regclass($1) is not null", &[name])?
+        .is_empty())
+}
+
+/// The size of the rows of a table in bytes, and the number of its blocks, which can be read one after another. Both are 0 for a view.
+pub(super) fn size(session: &Session, table: &Table) -> Result<(u64, u64), StorageError> {
+    let found = session.query(
+        "select coalesce(pg_relation_size(oid), 0), current_setting('block_size')::int8 from pg_class where oid = to_regclass($1) and relkind in ('r', 'm')",
+        &[&table.to_string()],
+    )?;
+    let Some(found) = found.first() else {
+        return Ok((0, 0));
+    };
+    let number = |column: usize| {
+        found
+            .try_get::<_, i64>(column)
+            .map(i64::unsigned_abs)
+            .map_err(|error| session.failed(&error))
+    };
+    let bytes = number(0)?;
+    Ok((bytes, bytes / number(1)?.max(1)))
+}
+
+/// `None` if the table does not exist. This does not wait for locks on the table.
+pub(super) fn find(session: &Session, table: &Table) -> Result<Option<Relation>, StorageError> {
+    let name = table.to_string();
+    let found = session.query(
+        "select relkind in ('r', 'p') and not relhasrules and not row_security_active(oid) from pg_class where oid = to_regclass($1)",
+        &[&name],
+    )?;
+    let Some(found) = found.first() else {
+        return Ok(None);
+    };
+    let columns = session.query(
+        "select attname::text as name, format_type(atttypid, atttypmod) as type, coalesce(base.typname, own.typname)::text as base, \
+           own.typcategory::text as category, attnotnull as required, attgenerated <> '' as generated, \
+           atthasdef or attidentity <> '' as has_default, \
+           (with recursive layers(id, depth) as (select atttypid, 0 union all \
+             select case typtype when 'd' then typbasetype else typelem end, depth + 1 \
+             from layers join pg_type on oid = id where typtype = 'd' or typcategory = 'A') \
+            select typname::text from layers join pg_type on oid = id order by depth desc limit 1) as scalar \
+         from pg_attribute join pg_type own on own.oid = atttypid left join pg_type base on base.oid = own.typbasetype \
+         where attrelid = to_regclass($1) and attnum > 0 and not attisdropped order by attnum",
+        &[&name],
+    )?;
+    let unique = session.query(
+        "select array(select attname::text from pg_attribute where attrelid = indrelid and attnum = any(indkey::int2[])) from pg_index \
+         join pg_class on pg_class.oid = indrelid where indrelid = to_regclass($1) and indisunique and indisvalid and indpred is null \
+         and indexprs is null and (relkind = 'p' or not relhassubclass)",
+        &[&name],
+    )?;
+    let read = || {
+        Ok(Relation {
+            takes_copy: found.try_get(0)?,
+            columns: columns
+                .iter()
+                .map(TableColumn::new)
+                .collect::<Result<_, _>>()?,
+            unique: unique
+                .iter()
+                .map(|row| row.try_get(0))
+                .collect::<Result<_, _>>()?,
+        })
+    };
+    read().map(Some).map_err(|error| session.failed(&error))
+}

@@ -1,0 +1,117 @@
+//! Deletes the rows of a person. Runi decides which they are, so that no value gets into the log of the server.
+
+use super::claim::Claim;
+use super::provenance::traceable_loads;
+use super::session::Session;
+use super::state::{self, STATE};
+use super::{Databases, Table, catalog};
+use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use runi_io::StorageError;
+use runi_io::connector::{ErasureFilter, Found};
+use runi_model::sql::{literal, quote_name};
+use std::sync::Arc;
+
+/// The start of a series in the log of loads. Its entries count the erased rows of the load whose number follows.
+pub(super) const ERASED: &str = "erased/";
+
+const BATCH_ROWS: usize = 8192;
+
+/// The columns that tell where a row is. No column of a table can have their names.
+const POSITION: [&str; 2] = ["tableoid", "ctid"];
+
+pub(super) fn erase(
+    databases: &Databases,
+    connection: &str,
+    address: &str,
+    table: &Table,
+    filter: &mut dyn ErasureFilter,
+    is_preview: bool,
+) -> Result<Found, StorageError> {
+    let _claim = (!is_preview)
+        .then(|| Claim::take(databases, connection, address, table))
+        .transpose()?;
+    let session = databases.session(
+        connection,
+        if is_preview { "read" } else { "write" },
+        address,
+    )?;
+    let Some(relation) = catalog::find(&session, table)? else {
+        return Ok(Found::default());
+    };
+    if !is_preview {
+        state::create(&session, address)?;
+    }
+    // Without this setting, the server would hide some rows instead of refusing.
+    session.execute("begin; set local row_security = off")?;
+    if !is_preview {
+        session.execute(format!("lock table {table} in share row exclusive mode"))?;
+    }
+    let needed = relation
+        .columns
+        .iter()
+        .map(|column| column.name.as_str())
+        .filter(|name| filter.needs(name));
+    let names: Vec<&str> = POSITION.into_iter().chain(needed).collect();
+    let texts: Vec<String> = names
+        .iter()
+        .map(|name| format!("{}::text", quote_name(name)))
+        .collect();
+    session.execute(format!(
+        "declare searched no scroll cursor for select {} from {table}",
+        texts.join(", ")
+    ))?;
+    let mut found = Found::default();
+    loop {
+        let rows = session.query(format!("fetch {BATCH_ROWS} from searched"), &[])?;
+        if rows.is_empty() {
+            break;
+        }
+        let column = |at: usize| {
+            rows.iter()
+                .map(|row| row.try_get::<_, Option<&str>>(at))
+                .collect::<Result<StringArray, _>>()
+        };
+        let columns = (0..names.len())
+            .map(column)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| session.failed(&error))?;
+        let batch = RecordBatch::try_from_iter(
+            names
+                .iter()
+                .zip(&columns)
+                .map(|(name, column)| (name, Arc::new(column.clone()) as ArrayRef)),
+        );
+        let own = found
+            .count(filter.sift(&batch.map_err(StorageError::engine("cannot search a table"))?)?);
+        if let [tables, tuples, ..] = columns.as_slice()
+            && !is_preview
+        {
+            own.set_indices().try_for_each(|row| {
+                delete(&session, table, tables.value(row), tuples.value(row))
+            })?;
+        }
+    }
+    session.execute("close searched")?;
+    session.commit()?;
+    Ok(found)
+}
+
+/// Also notes which load has lost the row, so that a later run can still replace the others.
+fn delete(
+    session: &Session,
+    table: &Table,
+    partition: &str,
+    tuple: &str,
+) -> Result<(), StorageError> {
+    let (target, partition, tuple) = (
+        literal(&table.to_string()),
+        literal(partition),
+        literal(tuple),
+    );
+    session.execute(format!(
+        "with gone as (delete from {table} where tableoid = {partition}::oid and ctid = {tuple}::tid returning xmin as added_by) \
+         insert into {STATE}.loads (id, target, series, run, rows) select gen_random_uuid(), {target}, '{ERASED}' || number, '', 1 \
+         from gone join ({}) loads on loads.xid = added_by and target = {target}",
+ traceable_loads()
+    ))
+}

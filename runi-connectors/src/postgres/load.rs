@@ -1,0 +1,374 @@
+//! The load of one table, inside of the transaction for all tables of a database.
+//!
+//! The transaction also adds a row to the log of loads. So whoever publishes again finds out that it is done, and the next run, what the table
+//! has already.
+
+use super::Table;
+use super::catalog::{self, Relation};
+use super::changes::{Changes, DeleteScope, check_cascades};
+use super::columns::{self, StagedColumn};
+use super::erase::ERASED;
+use super::provenance::{appended_by, xid_of_append};
+use super::session::{Session, StagedRows};
+use super::state::{self, MASK_KEY, Position, STATE};
+use runi_io::StorageError;
+use runi_io::sink::{
+    Batch, Decision, Ending, LastBatch, NO_POSITION, NewPosition, SinkSpec, TableState,
+};
+use runi_model::ir::WriteMode;
+use runi_model::record::NotWritten;
+use runi_model::sql::literal;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+const CHANGED: &str = "was not written: somebody else changed it while the run published";
+
+/// What a publish needs. It has no statements, because the table may change until a killed run is completed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Load {
+    pub(super) id: Uuid,
+    pub(super) connection: String,
+    pub(super) address: String,
+    pub(super) sink: String,
+    pub(super) run: String,
+    table: Table,
+    /// The file with the staged rows. The path starts at the workspace, which may be moved.
+    pub(super) file: String,
+    pub(super) digest: String,
+    pub(super) rows: u64,
+    columns: Vec<StagedColumn>,
+    mode: WriteMode,
+    key_is_unique: bool,
+    #[serde(skip)]
+    again: bool,
+    /// Whether the table did not exist when the load was prepared.
+    is_new: bool,
+    series: String,
+    inputs: Option<String>,
+    scenario: Option<String>,
+    /// The last load of the table before this one.
+    before: Option<i64>,
+    /// The last load of the same series.
+    before_in_series: Option<i64>,
+    positions: Vec<Position>,
+    /// An earlier load whose rows are removed, although the sink adds rows.
+    replaces: Option<Earlier>,
+    /// Whether the table has these rows already.
+    is_unchanged: bool,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Earlier {
+    number: i64,
+    rows: i64,
+}
+
+impl Load {
+    pub(super) fn new(
+        spec: &SinkSpec<'_>,
+        connection: &str,
+        table: Table,
+        columns: Vec<StagedColumn>,
+        file: String,
+    ) -> Self {
+        Self {
+            id: Uuid::now_v7(),
+            connection: connection.to_owned(),
+            address: spec.location.path.clone(),
+            sink: spec.name.to_owned(),
+            run: spec.run_id.to_owned(),
+            table,
+            file,
+            digest: String::new(),
+            rows: 0,
+            columns,
+            mode: spec.mode.clone(),
+            key_is_unique: spec.key_is_unique,
+            again: spec.again,
+            is_new: false,
+            series: String::new(),
+            inputs: None,
+            scenario: None,
+            before: None,
+            before_in_series: None,
+            positions: Vec::new(),
+            replaces: None,
+            is_unchanged: false,
+        }
+    }
+
+    /// The definition of the table, which nobody else can change until the transaction ends. `None` if the table does not exist.
+    fn hold(&self, session: &Session) -> Result<Option<Relation>, StorageError> {
+        let table = self.table.to_string();
+        // The server may still commit a load of a killed run.
+        session.query(
+            "select pg_advisory_xact_lock(hashtextextended($1, 0))",
+            &[&format!("runi load {table}")],
+        )?;
+        if !catalog::exists(session, &table)? {
+            return Ok(None);
+        }
+        // Unlike `lock table`, this works for all kinds of tables.
+        session.execute(format!("select from {table} limit 0"))?;
+        catalog::find(session, &self.table)
+    }
+
+    /// Compares the batch with the last one of this sink.
+    pub(super) fn compare(&mut self, session: &Session, batch: &Batch) -> Result<(), StorageError> {
+        let failed = |error: tokio_postgres::Error| session.failed(&error);
+        // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
+        self.series = state::series(
+            &batch.series,
+            if batch.identity.is_some() {
+                "/batches"
+            } else {
+                "/other"
+            },
+        );
+        // Earlier versions have logged the loads under the name of the sink.
+        let named = state::series(
+            &batch.series,
+            &format!(
+                "{}{}",
+                self.sink,
+                if batch.identity.is_some() {
+                    ""
+                } else {
+                    "/other"
+                }
+            ),
+        );
+        (self.inputs, self.scenario) = batch
+            .identity
+            .clone()
+            .map(|identity| (identity.inputs, identity.scenario))
+            .unzip();
+        let target = self.hold(session)?;
+        self.is_new = target.is_none();
+        let lacks_columns = columns::compare(&self.columns, target.as_ref())
+            .is_ok_and(|columns| columns.iter().any(|column| column.is_new));
+        (self.before, self.before_in_series) = self.last(session)?;
+        let positions = state::series(&batch.series, "");
+        let position = if batch.position.is_some() {
+            state::position(session, &self.table, &positions, "id")?
+        } else {
+            None
+        };
+        self.positions.extend(
+            batch
+                .new_position()
+                .map(|new| Position::new(positions, new)),
+        );
+        if let Some(id) = batch.mask_keys.get(&self.sink).copied() {
+            let stored = state::position(session, &self.table, MASK_KEY, "id")?;
+            batch
+                .check_mask_key(&self.sink, stored)
+                .map_err(|why| StorageError::sink(&self.sink, why))?;
+            self.positions.push(Position::new(
+                MASK_KEY.to_owned(),
+                &NewPosition {
+                    id,
+                    bytes: Default::default(),
+                },
+            ));
+        }
+        let earlier = session.query(
+            format!(
+                "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and series in ($2, $3) \
+                 order by number desc limit 1"
+            ),
+            &[&self.table.to_string(), &self.series, &named],
+        )?;
+        // Somebody may have emptied the table to load it again.
+        let has_rows = !self.is_new
+            && !session
+                .query(format!("select from {} limit 1", self.table), &[])?
+                .is_empty();
+        let adds_to_rows = has_rows && self.mode == WriteMode::Append && !self.again;
+        if earlier.is_empty() && adds_to_rows && target.is_some_and(|target| target.takes_copy) {
+            // A table that was renamed has the rows of a load into another one.
+            let query = format!(
+                "select inputs from (select distinct on (target) number, inputs, xmin as mark from {STATE}.loads \
+                 where series = $1 and run <> $2 order by target, number desc) l, \
+                 lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc limit 1",
+                self.table
+            );
+            if let Some(row) = session.query(query, &[&self.series, &self.run])?.first() {
+                let inputs = row.try_get(0).map_err(failed)?;
+                batch
+                    .check_inherited(&self.sink, inputs, position)
+                    .map_err(|why| StorageError::sink(&self.sink, why))?;
+            }
+        }
+        let last = earlier.first().map(|row| {
+            let earlier = Earlier {
+                number: row.try_get("number")?,
+                rows: row.try_get("rows")?,
+            };
+            let batch = LastBatch {
+                has_same_inputs: row.try_get::<_, Option<String>>("inputs")? == self.inputs,
+                has_same_scenario: row.try_get::<_, Option<String>>("scenario")? == self.scenario,
+            };
+            Ok((batch, earlier))
+        });
+        let last = last
+            .transpose()
+            .map_err(failed)?
+            .filter(|(_, earlier)| has_rows || earlier.rows == 0);
+        let found = TableState {
+            last: last.map(|(last, _)| last),
+            position: position.unwrap_or(NO_POSITION),
+            has_rows,
+            lacks_columns,
+        };
+        let decided = batch.decide(&self.sink, &self.mode, self.again, found);
+        match decided.map_err(|why| StorageError::sink(&self.sink, why))? {
+            Decision::Skip => self.is_unchanged = true,
+            Decision::ReplaceLast => {
+                if let Some((_, earlier)) = last {
+                    self.replaces = Some(self.replaceable(session, earlier)?);
+                }
+            }
+            Decision::Write => {}
+        }
+        Ok(())
+    }
+
+    /// Counts the rows that provably belong to an earlier load. Fails if they are not all of its
+    /// rows, unless the user has confirmed that the others are gone.
+    fn replaceable(&self, session: &Session, earlier: Earlier) -> Result<Earlier, StorageError> {
+        let (table, number) = (&self.table, earlier.number);
+        let found = session.count(
+            format!("select count(*) from {table} where {}", appended_by(number)),
+            &[],
+        )?;
+        let erased = session.count(
+            format!("select count(*) from {STATE}.loads where target = $1 and series = $2"),
+            &[&table.to_string(), &format!("{ERASED}{number}")],
+        )?;
+
+        let expected = earlier.rows - erased;
+        if found != expected && !self.again {
+            let why = format!(
+                "cannot identify the rows to replace (expected {expected}, found {found}), because \
+                 they were changed or restored from a dump; delete the rows of this interval or \
+                 batch yourself, then add them with `--rerun={}`",
+                self.sink
+            );
+            return Err(StorageError::sink(&self.sink, why));
+        }
+
+        // After a wraparound, unrelated rows can have the same transaction ID.
+        let rows = if found <= expected { found } else { 0 };
+        Ok(Earlier { number, rows })
+    }
+
+    /// Deletes the rows that [`Self::replaceable`] counted. They may have changed since.
+    fn delete_replaced(&self, session: &Session, earlier: Earlier) -> Result<(), StorageError> {
+        let rows = format!("{} where {}", self.table, appended_by(earlier.number));
+        if session.count(format!("select count(*) from {rows}"), &[])? != earlier.rows {
+            return Err(session.refuses("the rows to replace have changed; run again".to_owned()));
+        }
+
+        check_cascades(session, &self.table, DeleteScope::SomeRows)?;
+        session.execute(format!("delete from {rows}"))
+    }
+
+    /// The numbers of the last load of the table, and of the last one in this series.
+    fn last(&self, session: &Session) -> Result<(Option<i64>, Option<i64>), StorageError> {
+        let query = format!(
+            "select max(number), max(number) filter (where series = $2) from {STATE}.loads where target = $1"
+        );
+        let last = session.query(query, &[&self.table.to_string(), &self.series])?;
+        last.first()
+            .map_or(Ok((None, None)), |row| {
+                Ok((row.try_get(0)?, row.try_get(1)?))
+            })
+            .map_err(|error| session.failed(&error))
+    }
+
+    /// Changes the table inside of a transaction. `rows` returns `None` if the staged rows are gone.
+    pub(super) fn apply(
+        &self,
+        session: &Session,
+        rows: impl FnOnce() -> Result<Option<StagedRows>, StorageError>,
+    ) -> Result<Ending, StorageError> {
+        if self.is_unchanged {
+            return Ok(Ending::NotWritten(NotWritten::Unchanged));
+        }
+        let (table, target) = (&self.table, self.hold(session)?);
+        if !session
+            .query(
+                format!("select 1 from {STATE}.loads where id = $1::text::uuid"),
+                &[&self.id.to_string()],
+            )?
+            .is_empty()
+        {
+            return Ok(Ending::Published);
+        }
+        let Some(rows) = rows()? else {
+            return Ok(Ending::NotWritten(NotWritten::Deleted));
+        };
+        if target.is_none() {
+            if !self.is_new {
+                return Ok(Ending::refused(
+                    "was not written: somebody else removed it while the run published",
+                ));
+            }
+            // Somebody may have deleted an earlier table with this name, and its rows with it.
+            session.execute(format!(
+                "delete from {STATE}.loads where target = {}",
+                literal(&table.to_string())
+            ))?;
+        } else if self.last(session)?.1 != self.before_in_series {
+            // Another machine has run the same scenario since this one was killed.
+            return Ok(Ending::refused(CHANGED));
+        } else if self.mode != WriteMode::Append || self.replaces.is_some() {
+            session.execute(format!("lock table {table} in share row exclusive mode"))?;
+            if self.last(session)?.0 != self.before {
+                return Ok(Ending::refused(CHANGED));
+            }
+            if let Some(earlier) = self.replaces.filter(|earlier| earlier.rows > 0) {
+                self.delete_replaced(session, earlier)?;
+            }
+        }
+
+        let target = target.as_ref();
+        let columns =
+            columns::compare(&self.columns, target).map_err(|why| session.refuses(why))?;
+        Changes {
+            table,
+            target,
+            mode: &self.mode,
+            key_is_unique: self.key_is_unique,
+            columns: &columns,
+        }
+        .make(session, rows)?;
+
+        let xid = match self.mode {
+            WriteMode::Append => xid_of_append(session, table, self.rows)?,
+            _ => "null",
+        };
+        let text = |value: &Option<String>| {
+            value
+                .as_ref()
+                .map_or("null".to_owned(), |text| literal(text))
+        };
+        session.execute(format!(
+            "insert into {STATE}.loads (id, target, series, inputs, scenario, run, rows, xid) values ('{}', {}, '{}', {}, {}, {}, {}, {xid})",
+            self.id,
+            literal(&table.to_string()),
+            self.series,
+            text(&self.inputs),
+            text(&self.scenario),
+            literal(&self.run),
+            self.rows
+        ))?;
+        self.positions
+            .iter()
+            .try_for_each(|position| position.store(session, table))?;
+        // Some constraints would only be checked at the end.
+        session.execute("set constraints all immediate")?;
+        Ok(Ending::Published)
+    }
+}

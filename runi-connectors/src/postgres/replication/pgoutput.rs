@@ -1,0 +1,278 @@
+//! Decodes the messages of the plugin `pgoutput` in version 1, and sums up what they change.
+//!
+//! The server sends whole transactions in the order of their commits. Each change removes a row, adds one, or does both. So the sum needs no key:
+//! a row that is added and removed again counts zero, and so does an update of columns that the contract does not have.
+
+use bytes::Buf;
+use runi_io::source::{Bounds, Cursor};
+use std::collections::HashMap;
+
+/// The memory that a changed row needs apart from its values: in the sum, in the batch, and for its key.
+const OVERHEAD: usize = 128;
+
+const WITHOUT_OLD_ROW: Stop =
+    Stop::Reload("a row has changed while its replica identity was not `full`");
+
+/// The texts of a row, each after its length. The length of null is negative.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Values(Vec<u8>);
+
+impl Values {
+    pub(super) fn texts(&self) -> impl Iterator<Item = Option<&[u8]>> {
+        let mut rest = self.0.as_slice();
+        std::iter::from_fn(move || {
+            Some(
+                usize::try_from(rest.try_get_i32().ok()?)
+                    .ok()
+                    .and_then(|length| rest.split_off(..length)),
+            )
+        })
+    }
+}
+
+/// Appends a value as the binary format of `copy` has it.
+pub(super) fn push_value(row: &mut Vec<u8>, value: Option<&[u8]>) {
+    row.extend_from_slice(&value.map_or(-1, |value| value.len() as i32).to_be_bytes());
+    row.extend_from_slice(value.unwrap_or_default());
+}
+
+#[derive(Debug)]
+pub(super) struct Changed {
+    pub(super) values: Values,
+    pub(super) is_deleted: bool,
+}
+
+/// Why the messages give no changes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Stop {
+    /// See [`Next::Reload`](runi_io::source::Next::Reload).
+    Reload(&'static str),
+    Damaged,
+}
+
+impl From<bytes::TryGetError> for Stop {
+    fn from(_: bytes::TryGetError) -> Self {
+        Self::Damaged
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Cell<'m> {
+    Known(Option<&'m [u8]>),
+    /// A large value that an update has not changed. Only the old row has it.
+    Unchanged,
+}
+
+pub(super) struct Decoder {
+    /// The columns that are read.
+    names: Vec<String>,
+    ids: Vec<u32>,
+    from: Cursor,
+    bounds: Bounds,
+    /// For each table, where its rows have the columns. `None` if one is missing.
+    places: HashMap<u32, Option<Vec<usize>>>,
+    /// The rows that the current transaction adds (1) and removes (-1). `None` if the stream has it already.
+    current: Option<Vec<(Values, i64)>>,
+    /// For each row of the complete transactions, when it first appeared, and how often it was added.
+    sum: HashMap<Values, (usize, i64)>,
+    seen: usize,
+    bytes: usize,
+    /// The offset after the last complete transaction.
+    reached: u64,
+    /// Whether further transactions may come before the end of the bounds.
+    is_cut: bool,
+    stop: Option<Stop>,
+}
+
+impl Decoder {
+    pub(super) fn new(names: Vec<String>, ids: Vec<u32>, from: Cursor, bounds: Bounds) -> Self {
+        let (places, sum, reached) = (HashMap::new(), HashMap::new(), from.offset);
+        Self {
+            names,
+            ids,
+            from,
+            bounds,
+            places,
+            current: None,
+            sum,
+            seen: 0,
+            bytes: 0,
+            reached,
+            is_cut: false,
+            stop: None,
+        }
+    }
+
+    /// `number` counts all messages, also those of other tables. Returns whether it takes more.
+    pub(super) fn add(&mut self, message: &[u8], number: u64) -> bool {
+        self.stop = self.decode(message).err();
+        let is_full = self.bytes > self.bounds.bytes;
+        if is_full && self.sum.is_empty() {
+            self.stop = Some(Stop::Reload(
+                "a transaction has changed more rows than a batch can hold",
+            ));
+        }
+        self.is_cut = is_full || number >= self.bounds.changes as u64;
+        self.stop.is_none() && !is_full
+    }
+
+    /// The removed rows, then the added ones, and the offset after them.
+    pub(super) fn finish(self) -> Result<(Vec<Changed>, u64), Stop> {
+        self.stop.map_or(Ok(()), Err)?;
+        let mut rows: Vec<_> = self.sum.into_iter().collect();
+        rows.sort_unstable_by_key(|(_, (seen, count))| (*count > 0, *seen));
+        let copies = |(values, (_, count)): (Values, (usize, i64))| {
+            std::iter::repeat_n(values, count.unsigned_abs() as usize).map(move |values| Changed {
+                values,
+                is_deleted: count < 0,
+            })
+        };
+        Ok((
+            rows.into_iter().flat_map(copies).collect(),
+            if self.is_cut {
+                self.reached
+            } else {
+                self.reached.max(self.bounds.end)
+            },
+        ))
+    }
+
+    fn decode(&mut self, mut message: &[u8]) -> Result<(), Stop> {
+        let rest = &mut message;
+        match rest.try_get_u8()? {
+            b'B' => {
+                let (commit, _time, id) = (
+                    rest.try_get_u64()?,
+                    rest.try_get_u64()?,
+                    rest.try_get_u32()?,
+                );
+                self.current = (!self.has(commit, id)).then(Vec::new);
+            }
+            b'C' => {
+                let (_flags, _commit, end) =
+                    (rest.try_get_u8()?, rest.try_get_u64()?, rest.try_get_u64()?);
+                for (values, count) in self.current.take().into_iter().flatten() {
+                    self.seen += 1;
+                    self.sum.entry(values).or_insert((self.seen, 0)).1 += count;
+                }
+                self.reached = self.reached.max(end);
+            }
+            b'R' => {
+                let id = rest.try_get_u32()?;
+                let columns = columns(rest)?;
+                let place =
+                    |name: &String| columns.iter().position(|column| *column == name.as_bytes());
+                self.places
+                    .insert(id, self.names.iter().map(place).collect());
+            }
+            _ if self.current.is_none() => {}
+            b'T' => {
+                let (tables, _options) = (rest.try_get_u32()?, rest.try_get_u8()?);
+                for _ in 0..tables {
+                    if self.ids.contains(&rest.try_get_u32()?) {
+                        return Err(Stop::Reload("it was truncated"));
+                    }
+                }
+            }
+            kind @ (b'I' | b'U' | b'D') => self.change(kind, rest)?,
+            // Types and origins.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the stream has this transaction already.
+    fn has(&self, commit: u64, id: u32) -> bool {
+        let included = self
+            .from
+            .included
+            .as_ref()
+            .filter(|included| commit < included.end);
+        // IDs wrap around.
+        commit < self.from.offset
+            || included.is_some_and(|all| {
+                (id.wrapping_sub(all.next) as i32) < 0 && !all.open.contains(&id)
+            })
+    }
+
+    fn change(&mut self, kind: u8, rest: &mut &[u8]) -> Result<(), Stop> {
+        let places = self.places.get(&rest.try_get_u32()?).ok_or(Stop::Damaged)?;
+        let places = places
+            .as_ref()
+            .ok_or(Stop::Reload("its columns have changed"))?;
+        let old = if kind == b'I' {
+            None
+        } else {
+            Some(tuple(rest, b'O')?)
+        };
+        let new = if kind == b'D' {
+            None
+        } else {
+            Some(tuple(rest, b'N')?)
+        };
+        for (cells, count) in [(&old, -1), (&new, 1)] {
+            let Some(cells) = cells else { continue };
+            let mut row = Vec::new();
+            for place in places {
+                match (
+                    cells.get(*place).ok_or(Stop::Damaged)?,
+                    old.as_ref().and_then(|old| old.get(*place)),
+                ) {
+                    (Cell::Known(value), _) | (Cell::Unchanged, Some(Cell::Known(value))) => {
+                        push_value(&mut row, *value)
+                    }
+                    (Cell::Unchanged, _) => return Err(WITHOUT_OLD_ROW),
+                }
+            }
+            self.bytes += row.capacity() + OVERHEAD;
+            self.current
+                .get_or_insert_default()
+                .push((Values(row), count));
+        }
+        Ok(())
+    }
+}
+
+fn text<'m>(rest: &mut &'m [u8]) -> Result<&'m [u8], Stop> {
+    let text = memchr::memchr(0, rest)
+        .and_then(|end| rest.split_off(..end))
+        .ok_or(Stop::Damaged)?;
+    rest.try_get_u8()?;
+    Ok(text)
+}
+
+/// The names of the columns of a table.
+fn columns<'m>(rest: &mut &'m [u8]) -> Result<Vec<&'m [u8]>, Stop> {
+    let (_schema, _table, _identity, count) = (
+        text(rest)?,
+        text(rest)?,
+        rest.try_get_u8()?,
+        rest.try_get_u16()?,
+    );
+    let mut names = Vec::new();
+    for _ in 0..count {
+        let (_flags, name, _type) = (rest.try_get_u8()?, text(rest)?, rest.try_get_u64()?);
+        names.push(name);
+    }
+    Ok(names)
+}
+
+/// The cells of a row. `mark` is `O` for a whole old row, and `N` for a new one.
+fn tuple<'m>(rest: &mut &'m [u8], mark: u8) -> Result<Vec<Cell<'m>>, Stop> {
+    if rest.try_get_u8()? != mark {
+        return Err(WITHOUT_OLD_ROW);
+    }
+    let mut cells = Vec::new();
+    for _ in 0..rest.try_get_u16()? {
+        cells.push(match rest.try_get_u8()? {
+            b'n' => Cell::Known(None),
+            b'u' => Cell::Unchanged,
+            b't' => {
+                let length = rest.try_get_u32()? as usize;
+                Cell::Known(Some(rest.split_off(..length).ok_or(Stop::Damaged)?))
+            }
+            _ => return Err(Stop::Damaged),
+        });
+    }
+    Ok(cells)
+}

@@ -1,0 +1,237 @@
+//! Finds out whether the server sends all changes of a table, and what else can change its rows.
+
+use super::{PUBLICATION, first, problem};
+use crate::postgres::Table;
+use crate::postgres::catalog::{self, Relation, TableColumn};
+use crate::postgres::session::Session;
+use runi_formats::pgcopy::Columns;
+use runi_io::StorageError;
+use runi_io::digests::digest;
+use runi_io::source::SourceSpec;
+use runi_model::diagnostics::changes::{NO_OLD_ROWS, NO_PRIVILEGE, NOT_PUBLISHED};
+use runi_model::ir::DELETED_FIELD;
+use tokio_postgres::Row;
+
+/// The table `$1`, its partitions, and the tables that inherit from it. `since` changes when one is attached again.
+const PARTS: &str = "with recursive parts(id, since) as (select to_regclass($1)::oid, '' \
+                     union all select inhrelid, i.xmin::text from pg_inherits i join parts on inhparent = id)";
+
+pub(super) struct Published {
+    /// With the column [`DELETED_FIELD`].
+    pub(super) relation: Relation,
+    pub(super) columns: Columns,
+    /// The tables that store the rows.
+    pub(super) ids: Vec<u32>,
+    /// See [`Cursor::table`](runi_io::source::Cursor::table).
+    pub(super) digest: String,
+}
+
+/// A table that stores rows.
+struct Part {
+    id: u32,
+    /// As in SQL.
+    name: String,
+    since: String,
+    /// Views, foreign tables and unlogged tables do not write their rows to the log.
+    is_logged: bool,
+    has_old_rows: bool,
+    has_filter: bool,
+    /// `None` if it is not in the publication.
+    columns: Option<Vec<String>>,
+}
+
+impl Part {
+    fn new(row: &Row) -> Result<Self, tokio_postgres::Error> {
+        Ok(Self {
+            id: row.try_get(0)?,
+            name: row.try_get(1)?,
+            since: row.try_get(2)?,
+            is_logged: row.try_get(3)?,
+            has_old_rows: row.try_get(4)?,
+            has_filter: row.try_get(5)?,
+            columns: row.try_get(6)?,
+        })
+    }
+}
+
+impl Published {
+    pub(super) fn find(
+        session: &Session,
+        table: &Table,
+        spec: &SourceSpec<'_>,
+    ) -> Result<Self, StorageError> {
+        let Some(mut relation) = catalog::find(session, table)? else {
+            return Err(StorageError::NoInput {
+                source_name: spec.name.to_owned(),
+                pattern: spec.location.path.clone(),
+                nearest: None,
+            });
+        };
+        if !relation.add_deleted(spec) {
+            let why = format!(
+                "Runi fills the field `{DELETED_FIELD}`, but the table has a column of this name; rename the column"
+            );
+            return Err(problem(&NOT_PUBLISHED, session.address(), &why));
+        }
+        let columns = Columns::new(
+            spec,
+            relation
+                .columns
+                .iter()
+                .map(|column| column.name.clone())
+                .collect(),
+        )?;
+        let mut published = Self {
+            relation,
+            columns,
+            ids: Vec::new(),
+            digest: String::new(),
+        };
+        let name = table.to_string();
+        check_privileges(session, &name)?;
+        let parts = parts(session, &name)?;
+        if let Some(part) = parts.iter().find(|part| !part.is_logged) {
+            let why = format!(
+                "`{}` is a view, or a foreign or unlogged table, so it has no changes; read it with `since=`",
+                part.name
+            );
+            return Err(problem(&NOT_PUBLISHED, session.address(), &why));
+        }
+        // This comes first, because a published table without any identity refuses updates.
+        let fix = |part: &Part| format!("alter table {} replica identity full", part.name);
+        let fixes: Vec<String> = parts
+            .iter()
+            .filter(|part| !part.has_old_rows)
+            .map(fix)
+            .collect();
+        if !fixes.is_empty() {
+            let why = format!(
+                "the server does not log the old values of changed rows; run `{}`",
+                fixes.join("; ")
+            );
+            return Err(problem(&NO_OLD_ROWS, session.address(), &why));
+        }
+        let publication = publication(session, &name)?;
+        if let Some(why) = parts.iter().find_map(|part| published.lacks(part)) {
+            return Err(problem(&NOT_PUBLISHED, session.address(), &why));
+        }
+        // The server replaces the row of a column in its catalog when it changes the type, even if only the values change.
+        let versions = session.query(
+            "select array(select concat_ws(' ', attname, a.xmin, array(select enumlabel from pg_enum where enumtypid = atttypid order by oid)) \
+             from pg_attribute a where attrelid = to_regclass($1) and attname in (select jsonb_array_elements_text($2::text::jsonb)) order by attnum)",
+            &[&name, &serde_json::Value::from(published.names()).to_string()],
+        )?;
+        let versions: Vec<String> = first(session, &versions, 0)?;
+        let attached: Vec<(u32, &str)> = parts
+            .iter()
+            .map(|part| (part.id, part.since.as_str()))
+            .collect();
+        published.digest = digest(blake3::hash(
+            serde_json::json!([publication, versions, attached])
+                .to_string()
+                .as_bytes(),
+        ));
+        published.ids = parts.iter().map(|part| part.id).collect();
+        Ok(published)
+    }
+
+    /// The columns of the table that the contract has.
+    fn read(&self) -> impl Iterator<Item = &TableColumn> {
+        let columns = self.relation.columns.iter().zip(self.columns.types());
+        columns
+            .filter(|(column, ty)| ty.is_some() && column.name != DELETED_FIELD)
+            .map(|(column, _)| column)
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.read().map(|column| column.name.clone()).collect()
+    }
+
+    /// What the publication leaves out of a table, and what to do.
+    fn lacks(
+        &self,
+        Part {
+            name,
+            has_filter,
+            columns,
+            ..
+        }: &Part,
+    ) -> Option<String> {
+        let add = format!("alter publication {PUBLICATION} add table {name}");
+        let Some(columns) = columns else {
+            return Some(format!(
+                "`{name}` is not in the publication `{PUBLICATION}`; run `{add}`"
+            ));
+        };
+        if let Some(column) = self.read().find(|column| column.is_generated) {
+            return Some(format!(
+                "the server does not send the generated column `{}`; remove it from the contract, and compute it in a step",
+                column.name
+            ));
+        }
+        (*has_filter || self.read().any(|column| !columns.contains(&column.name))).then(|| {
+            format!(
+                "the publication has only some rows or columns of `{name}`; run `alter publication {PUBLICATION} drop table {name}; {add}`"
+            )
+        })
+    }
+}
+
+/// The changes ignore the privileges on a table, so they must not show more than a `select`.
+fn check_privileges(session: &Session, table: &str) -> Result<(), StorageError> {
+    let query = "select has_table_privilege(id, 'select'), row_security_active(id), quote_ident(current_user) from cast(to_regclass($1) as oid) id";
+    let found = session.query(query, &[table])?;
+    let user: String = first(session, &found, 2)?;
+    let why = match (first(session, &found, 0)?, first(session, &found, 1)?) {
+        (false, _) => {
+            format!("the user may not read the table; run `grant select on {table} to {user}`")
+        }
+        (true, true) => format!(
+            "row-level security hides rows from the user, but not their changes; run `alter role {user} bypassrls`"
+        ),
+        (true, false) => return Ok(()),
+    };
+    Err(problem(&NO_PRIVILEGE, session.address(), &why))
+}
+
+fn parts(session: &Session, table: &str) -> Result<Vec<Part>, StorageError> {
+    let query = format!(
+        "{PARTS} select id, format('%I.%I', nspname, relname), since, relkind = 'r' and relpersistence = 'p', relreplident = 'f', \
+         rowfilter is not null, attnames::text[] from parts join pg_class c on c.oid = id join pg_namespace n on n.oid = relnamespace \
+         left join pg_publication_tables on pubname = '{PUBLICATION}' and schemaname = nspname and tablename = relname \
+         where relkind <> 'p' order by id"
+    );
+    session
+        .query(query, &[table])?
+        .iter()
+        .map(Part::new)
+        .collect::<Result<_, _>>()
+        .map_err(|error| session.failed(&error))
+}
+
+/// A text that changes if the table was out of the publication for a while.
+fn publication(session: &Session, table: &str) -> Result<String, StorageError> {
+    let query = format!(
+        "{PARTS} select pubinsert and pubupdate and pubdelete and pubtruncate and not pubviaroot, concat_ws(' ', p.oid, p.xmin, \
+         array(select oid from pg_publication_rel where prpubid = p.oid \
+           and prrelid in (select id from parts union select relid::oid from pg_partition_ancestors(to_regclass($1))) order by 1), \
+         array(select oid from pg_publication_namespace where pnpubid = p.oid \
+           and pnnspid in (select relnamespace from pg_class c join parts on c.oid = id) order by 1)) \
+         from pg_publication p where pubname = '{PUBLICATION}'"
+    );
+    let found = session.query(query, &[table])?;
+    let why = if found.is_empty() {
+        format!(
+            "the database has no publication `{PUBLICATION}`; run `create publication {PUBLICATION} for table {table}`"
+        )
+    } else if first(session, &found, 0)? {
+        return first(session, &found, 1);
+    } else {
+        // With `publish_via_partition_root`, the server does not tell when a partition is truncated.
+        format!(
+            "the publication leaves out some kinds of changes; run `alter publication {PUBLICATION} set (publish = 'insert, update, delete, \
+             truncate', publish_via_partition_root = false)`"
+        )
+    };
+    Err(problem(&NOT_PUBLISHED, session.address(), &why))
+}

@@ -1,0 +1,144 @@
+//! Turns changed rows into the binary format of `copy`.
+//!
+//! The log has each value as the text of its type, such as `{1,2}` for an array. The server reads these texts again, and applies the expressions
+//! with which a snapshot reads the table. So a value is the same in both ways, whatever its type.
+
+use super::pgoutput::{Changed, push_value};
+use super::published::Published;
+use crate::postgres::catalog::TableColumn;
+use crate::postgres::session::{Session, refusal};
+use bytes::Bytes;
+use runi_formats::pgcopy::Encoding;
+use runi_io::StorageError;
+use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec};
+use runi_model::ir::DELETED_FIELD;
+use runi_model::sql::quote_name;
+use tokio_postgres::types::{FromSql, ToSql, Type};
+
+/// The number of rows that one query converts.
+const ROWS: usize = 8192;
+
+/// Where the value of a column comes from.
+enum Origin {
+    Unread,
+    /// The index of its text in a changed row.
+    Text(usize),
+    /// The index in the result of the query.
+    Converted(usize),
+}
+
+/// `None` if the server does not accept a value, for example because a domain has got a constraint since.
+pub(super) fn open(
+    session: &Session,
+    spec: &SourceSpec<'_>,
+    Published {
+        relation, columns, ..
+    }: Published,
+    changed: &[Changed],
+) -> Result<Option<OpenSource>, StorageError> {
+    let (mut origins, mut encodings, mut converted) = (Vec::new(), Vec::new(), Vec::new());
+    for (column, ty) in relation.columns.iter().zip(columns.types()) {
+        let text = origins
+            .iter()
+            .filter(|origin| !matches!(origin, Origin::Unread))
+            .count();
+        let (sql, encoding) = ty.map_or((String::new(), Encoding::Text), |ty| column.sent(ty));
+        encodings.push(encoding);
+        origins.push(match ty {
+            None => Origin::Unread,
+            Some(_) if column.is_text() => Origin::Text(text),
+            Some(_) => {
+                converted.push((text, column, sql));
+                Origin::Converted(converted.len() - 1)
+            }
+        });
+    }
+    let deleted = converted
+        .iter()
+        .find(|(_, column, _)| column.name == DELETED_FIELD)
+        .map_or(0, |(text, ..)| *text);
+    let (query, mut file) = (query(&converted), Vec::new());
+    for rows in changed.chunks(ROWS) {
+        let rows: Vec<Vec<Option<&[u8]>>> = rows.iter().map(|row| texts(row, deleted)).collect();
+        let text = |row: &Vec<Option<&[u8]>>, at: usize| {
+            row.get(at)
+                .copied()
+                .flatten()
+                .map(|text| String::from_utf8_lossy(text).into_owned())
+        };
+        let arrays: Vec<Vec<Option<String>>> = converted
+            .iter()
+            .map(|(at, ..)| rows.iter().map(|row| text(row, *at)).collect())
+            .collect();
+        let (client, query) = (session.client(), query.clone());
+        let results = session.wait(async move {
+            let parameters: Vec<&(dyn ToSql + Sync)> =
+                arrays.iter().map(|array| array as _).collect();
+            client.query(&query, &parameters).await
+        });
+        let results = match results {
+            Ok(results) => results,
+            Err(error) => return refusal(error).map(|_| None),
+        };
+        for (row, result) in rows.iter().zip(&results) {
+            file.extend_from_slice(&(origins.len() as i16).to_be_bytes());
+            for origin in &origins {
+                let value = match origin {
+                    Origin::Unread => None,
+                    Origin::Text(at) => row.get(*at).copied().flatten(),
+                    Origin::Converted(at) => result
+                        .try_get::<_, Option<Binary<'_>>>(*at)
+                        .map_err(|error| session.failed(&error))?
+                        .map(|value| value.0),
+                };
+                push_value(&mut file, value);
+            }
+        }
+    }
+    let file = DataFile::fixed(&spec.location.path, file.len() as u64, Bytes::from(file));
+    Ok(Some(columns.open(
+        spec,
+        encodings,
+        file,
+        &ReadOptions::default(),
+    )))
+}
+
+/// The texts of all columns that are read. That of [`DELETED_FIELD`] has the index `deleted`.
+fn texts(row: &Changed, deleted: usize) -> Vec<Option<&[u8]>> {
+    let mut texts: Vec<Option<&[u8]>> = row.values.texts().collect();
+    texts.insert(
+        deleted.min(texts.len()),
+        Some(if row.is_deleted { b"t" } else { b"f" }),
+    );
+    texts
+}
+
+/// Its parameters are the texts of each column.
+fn query(converted: &[(usize, &TableColumn, String)]) -> String {
+    let (mut results, mut casts, mut arrays, mut names) =
+        (Vec::new(), String::new(), Vec::new(), String::new());
+    for (number, (_, column, sql)) in (1..).zip(converted) {
+        results.push(sql.as_str());
+        casts += &format!("c{number}::{} as {}, ", column.ty, quote_name(&column.name));
+        arrays.push(format!("${number}::text[]"));
+        names += &format!("c{number}, ");
+    }
+    let (results, arrays) = (results.join(", "), arrays.join(", "));
+    format!(
+        r#"select {results} from (select {casts}n as "runi:row" from unnest({arrays}) with ordinality u({names}n)) t order by t."runi:row""#
+    )
+}
+
+/// A value of any type, as the server sends it.
+struct Binary<'a>(&'a [u8]);
+
+impl<'a> FromSql<'a> for Binary<'a> {
+    fn from_sql(_: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
+        Ok(Self(raw))
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+}

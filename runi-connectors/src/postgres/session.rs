@@ -1,0 +1,330 @@
+//! A connection to a database.
+
+use super::stream::Connect;
+use crate::common::connections::Login;
+use crate::common::tls;
+use bytes::Bytes;
+use futures::SinkExt;
+use runi_io::runtime::{runtime, wait};
+use runi_io::{LATER, StorageError};
+use runi_model::error::with_causes;
+use std::error::Error as _;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio_postgres::config::{Host, SslMode, SslNegotiation};
+use tokio_postgres::error::{DbError, SqlState};
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, Config, Error, Row};
+use url::Url;
+use zeroize::Zeroizing;
+
+/// All times are in UTC, and texts have the form that Runi reads. A run can last longer than the limits of the server.
+const SETTINGS: &str = "set timezone = 'UTC'; set datestyle = 'ISO, YMD'; set intervalstyle = 'postgres'; set extra_float_digits = 1; set statement_timeout = 0; \
+                        set idle_in_transaction_session_timeout = 0; set idle_session_timeout = 0; set synchronize_seqscans = off; set lock_timeout = '30s'";
+
+/// How long a commit may take.
+const COMMIT: Duration = Duration::from_secs(60);
+
+/// The size of a message with staged rows.
+const PART: usize = 256 << 10;
+
+/// A file in the binary format of `copy`.
+pub(super) struct StagedRows {
+    pub(super) file: File,
+    /// Stops the `copy` when it is set.
+    pub(super) interrupt: Arc<AtomicBool>,
+}
+
+pub(super) struct Session {
+    client: Arc<Client>,
+    /// What it does with the table, for errors: `read` or `write`.
+    action: &'static str,
+    address: String,
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Session {
+    /// `address` is that of the table, for errors.
+    pub(super) fn open(
+        login: &Login,
+        password: Option<Zeroizing<Vec<u8>>>,
+        action: &'static str,
+        address: &str,
+    ) -> Result<Self, StorageError> {
+        let failed = |error: io::Error| StorageError::io(action, address)(error);
+        let invalid = |error: String| failed(io::Error::new(ErrorKind::InvalidInput, error));
+        let mut url = Url::parse(&login.url).map_err(|error| invalid(error.to_string()))?;
+        let encryption = tls::for_postgres(&mut url).map_err(failed)?;
+        let mut config =
+            Config::from_str(url.as_str()).map_err(|error| invalid(with_causes(&error)))?;
+        // Without encryption, the library accepts a stream of ours only as one that is encrypted from its start, and only for a network.
+        let hosts = config.get_hosts();
+        let is_network = !hosts.is_empty() && hosts.iter().all(|host| matches!(host, Host::Tcp(_)));
+        if encryption.is_none() {
+            config.ssl_negotiation(SslNegotiation::Direct);
+        }
+        config.ssl_mode(if encryption.is_none() && !is_network {
+            SslMode::Disable
+        } else {
+            SslMode::Require
+        });
+        config
+            .application_name("runi")
+            .keepalives_idle(Duration::from_secs(60))
+            .tcp_user_timeout(Duration::from_secs(120));
+        if config.get_connect_timeout().is_none() {
+            config.connect_timeout(Duration::from_secs(15));
+        }
+        let password = password.or_else(|| {
+            std::env::var("PGPASSWORD")
+                .ok()
+                .map(|text| Zeroizing::new(text.into_bytes()))
+        });
+        if let Some(password) = password {
+            config.password(password.as_slice());
+        }
+        // The library limits only the first step, but the system of a server that hangs still accepts connections.
+        let limit = config.get_connect_timeout().copied().unwrap_or_default() * 2;
+        let connect = async move {
+            let (client, connection) = config.connect(Connect(encryption)).await?;
+            tokio::spawn(async move {
+                // The requests of the client return the error, too.
+                let _ = connection.await;
+            });
+            client.batch_execute(SETTINGS).await?;
+            Ok(client)
+        };
+        let late = |_| {
+            io::Error::new(
+                ErrorKind::TimedOut,
+                format!("the server has not answered within {} s", limit.as_secs()),
+            )
+        };
+        let connected = wait(async move { tokio::time::timeout(limit, connect).await })
+            .and_then(|connected| connected.map_err(late));
+        let client = connected.map_err(failed)?.map_err(|error: Error| {
+            let error = io_error(&error);
+            let text = error.to_string();
+            let next = match error.kind() {
+                ErrorKind::PermissionDenied => "; check the user and the password of the connection",
+                _ if text.contains("password missing") => "; set `PGPASSWORD`, or name a secret as `password` of the connection",
+                _ if text.contains("certificate") => "; name the certificate of its authority in the address: `?sslrootcert=/path/ca.pem`",
+                _ => "",
+            };
+            failed(io::Error::new(error.kind(), format!("{text}{next}")))
+        })?;
+        Ok(Self {
+            client: Arc::new(client),
+            action,
+            address: address.to_owned(),
+        })
+    }
+
+    pub(super) fn wait<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, StorageError> {
+        let result = wait(request).map_err(StorageError::io(self.action, &self.address))?;
+        result.map_err(|error| self.failed(&error))
+    }
+
+    /// An error of this connection.
+    pub(super) fn failed(&self, error: &Error) -> StorageError {
+        StorageError::io(self.action, &self.address)(io_error(error))
+    }
+
+    /// Runs statements without parameters.
+    pub(super) fn execute(&self, sql: impl Into<String>) -> Result<(), StorageError> {
+        let (client, sql) = (Arc::clone(&self.client), sql.into());
+        self.wait(async move { client.batch_execute(&sql).await })
+    }
+
+    /// Commits a transaction. Without an answer, nobody knows whether it is committed, and the next run finds out.
+    pub(super) fn commit(&self) -> Result<(), StorageError> {
+        let client = Arc::clone(&self.client);
+        let commit =
+            async move { tokio::time::timeout(COMMIT, client.batch_execute("commit")).await };
+        let result = wait(commit).map_err(StorageError::io(self.action, &self.address))?;
+        let late = |_| {
+            StorageError::io(self.action, &self.address)(io::Error::new(
+                ErrorKind::TimedOut,
+                "the server does not answer",
+            ))
+        };
+        result.map_err(late)?.map_err(|error| self.failed(&error))
+    }
+
+    /// Runs a query whose parameters are texts.
+    pub(super) fn query(
+        &self,
+        sql: impl Into<String>,
+        parameters: &[&str],
+    ) -> Result<Vec<Row>, StorageError> {
+        let (client, sql) = (Arc::clone(&self.client), sql.into());
+        let parameters: Vec<String> = parameters.iter().map(|text| (*text).to_owned()).collect();
+        self.wait(async move {
+            let parameters: Vec<&(dyn ToSql + Sync)> =
+                parameters.iter().map(|text| text as _).collect();
+            client.query(&sql, &parameters).await
+        })
+    }
+
+    /// Runs a query that returns one `bigint`.
+    pub(super) fn count(&self, sql: String, parameters: &[&str]) -> Result<i64, StorageError> {
+        let rows = self.query(sql, parameters)?;
+        rows.first()
+            .map_or(Ok(0), |row| row.try_get(0))
+            .map_err(|error| self.failed(&error))
+    }
+
+    /// Sends staged rows to a `copy` statement.
+    pub(super) fn copy_in(&self, sql: String, rows: StagedRows) -> Result<(), StorageError> {
+        let (client, StagedRows { file, interrupt }) = (Arc::clone(&self.client), rows);
+        let copy = async move {
+            let failed = |error| io_error(&error);
+            let mut copy = Box::pin(client.copy_in::<_, Bytes>(&sql).await.map_err(failed)?);
+            while !interrupt.load(Relaxed) {
+                let mut part = Vec::with_capacity(PART);
+                if (&file).take(PART as u64).read_to_end(&mut part)? == 0 {
+                    return copy.as_mut().finish().await.map(Some).map_err(failed);
+                }
+                copy.send(part.into()).await.map_err(failed)?;
+            }
+            Ok(None)
+        };
+        let copied = wait(copy)
+            .and_then(|copied| copied)
+            .map_err(StorageError::io(self.action, &self.address))?;
+        copied.map(drop).ok_or(StorageError::Interrupted)
+    }
+
+    /// The same connection, whose errors name another table.
+    pub(super) fn about(&self, address: &str) -> Self {
+        Self {
+            client: self.client(),
+            action: self.action,
+            address: address.to_owned(),
+        }
+    }
+
+    /// The error for rows that the table does not accept. [`refusal`] finds the reason again.
+    pub(super) fn refuses(&self, why: String) -> StorageError {
+        StorageError::io(self.action, &self.address)(io::Error::new(ErrorKind::InvalidData, why))
+    }
+
+    pub(super) fn address(&self) -> &str {
+        self.address.trim_end_matches('/')
+    }
+
+    /// For tasks, which must not block.
+    pub(super) fn client(&self) -> Arc<Client> {
+        Arc::clone(&self.client)
+    }
+
+    /// Runs a task that outlives this call.
+    pub(super) fn spawn(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<(), StorageError> {
+        runtime()
+            .map_err(StorageError::io(self.action, &self.address))?
+            .spawn(task);
+        Ok(())
+    }
+}
+
+/// Why a table does not accept rows.
+///
+/// # Errors
+/// `error` itself, if it has another cause. Then the same rows may be accepted later.
+pub(super) fn refusal(error: StorageError) -> Result<String, StorageError> {
+    match error {
+        StorageError::Io { source, .. } if source.kind() == ErrorKind::InvalidData => {
+            Ok(source.to_string())
+        }
+        other => Err(other),
+    }
+}
+
+/// Converts an error of the library, without the values that some messages of the server contain.
+pub(super) fn io_error(error: &Error) -> io::Error {
+    let Some(reported) = error.as_db_error() else {
+        let is_lost = |kind| {
+            [
+                ErrorKind::ConnectionReset,
+                ErrorKind::BrokenPipe,
+                ErrorKind::UnexpectedEof,
+                ErrorKind::TimedOut,
+            ]
+            .contains(&kind)
+        };
+        let text = |is_lost| {
+            if is_lost {
+                format!("{}; {LATER}", with_causes(error))
+            } else {
+                with_causes(error)
+            }
+        };
+        let mut cause = error.source();
+        while let Some(inner) = cause {
+            if let Some(found) = inner.downcast_ref::<io::Error>() {
+                return io::Error::new(found.kind(), text(is_lost(found.kind())));
+            }
+            cause = inner.source();
+        }
+        return io::Error::other(text(error.is_closed()));
+    };
+    let kind = match reported.code() {
+        &SqlState::INSUFFICIENT_PRIVILEGE
+        | &SqlState::INVALID_PASSWORD
+        | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION => ErrorKind::PermissionDenied,
+        &SqlState::UNDEFINED_TABLE | &SqlState::UNDEFINED_SCHEMA => ErrorKind::NotFound,
+        &SqlState::LOCK_NOT_AVAILABLE => {
+            let why = "another session has kept the table or its rows locked for 30 s; `pg_locks` shows which one";
+            return io::Error::new(ErrorKind::ResourceBusy, format!("{why}; {LATER}"));
+        }
+        &SqlState::UNIQUE_VIOLATION => {
+            let next = "use `mode=merge` to replace rows. If the `@key` has new fields, add them to this constraint";
+            return io::Error::new(
+                ErrorKind::InvalidData,
+                format!("{}; {next}", message(reported)),
+            );
+        }
+        // The connection, a conflict with others, the resources or the state of the server. This may be over when the run is tried again.
+        code if ["08", "25", "28", "40", "53", "55", "57", "58", "XX"]
+            .iter()
+            .any(|class| code.code().starts_with(class)) =>
+        {
+            ErrorKind::Other
+        }
+        // The server does not accept the rows.
+        _ => ErrorKind::InvalidData,
+    };
+    io::Error::new(kind, message(reported))
+}
+
+/// The message of the server. It quotes values after a colon, and the details of some errors are whole rows.
+fn message(error: &DbError) -> String {
+    let without_value = |text: &str| text.split(": \"").next().unwrap_or_default().to_owned();
+    let text = without_value(error.message());
+    let place = error
+        .where_()
+        .filter(|place| place.starts_with("COPY"))
+        .and_then(|place| place.split(", column ").nth(1));
+    match place.map(|column| column.split(':').next().unwrap_or(column)) {
+        Some(column) => format!("{text} in column `{column}`"),
+        None => text,
+    }
+}

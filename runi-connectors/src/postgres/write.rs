@@ -1,0 +1,118 @@
+//! Stages the rows of a sink in a file of the workspace, from which a transaction copies them later.
+
+use super::claim::Claim;
+use super::columns::{self, StagedColumn};
+use super::load::Load;
+use super::session::refusal;
+use super::transaction::Transaction;
+use super::{Databases, Table, catalog, state};
+use crate::common::staged;
+use arrow::datatypes::{Fields, Schema};
+use runi_io::StorageError;
+use runi_io::sink::{Batch, Published, Sink, SinkSpec};
+use runi_model::sql::quote_name;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+struct Stage {
+    databases: Arc<Databases>,
+    load: Load,
+    interrupt: Arc<AtomicBool>,
+    /// It has the changes of the load after they are prepared. The server undoes them when its last sink is dropped without a commit.
+    transaction: Option<Arc<Transaction>>,
+    claim: Claim,
+}
+
+/// Claims a table, and checks that it can take the rows.
+pub(super) fn open(
+    spec: &SinkSpec<'_>,
+    connection: &str,
+    table: Table,
+    databases: &Arc<Databases>,
+) -> Result<Box<dyn Sink<Load>>, StorageError> {
+    let address = spec.location.path.as_str();
+    let refused = |message: String| StorageError::sink(spec.name, message);
+    let claim = Claim::take(databases, connection, address, &table)?;
+    state::create(&claim.session, spec.name)?;
+    let target = catalog::find(&claim.session, &table)?;
+    if target.is_none()
+        && claim
+            .session
+            .query(
+                "select 1 from pg_namespace where nspname = $1",
+                &[&table.schema],
+            )?
+            .is_empty()
+    {
+        let schema = &table.schema;
+        return Err(refused(format!(
+            "the schema `{schema}` does not exist; create it with `create schema {}`",
+            quote_name(schema)
+        )));
+    }
+    let columns = spec
+        .schema
+        .fields()
+        .iter()
+        .map(|field| StagedColumn::new(field, target.as_ref()))
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(refused)?;
+    columns::compare(&columns, target.as_ref()).map_err(refused)?;
+    if let Some(target) = &target {
+        if let Err(error) =
+            spec.check_new_columns(|name| target.columns.iter().any(|column| column.name == name))
+            && !claim
+                .session
+                .query(format!("select 1 from {table} limit 1"), &[])?
+                .is_empty()
+        {
+            return Err(error);
+        }
+        columns::check_zones(&spec.schema, target).map_err(refused)?;
+    }
+
+    let fields: Fields = columns
+        .iter()
+        .zip(spec.schema.fields())
+        .map(|(column, field)| column.staged_field(field))
+        .collect();
+    let staged_spec = SinkSpec {
+        schema: Arc::new(Schema::new(fields)),
+        ..spec.clone()
+    };
+    let (writer, directory, file) = staged::create(&staged_spec, &databases.root)?;
+    let load = Load::new(spec, connection, table, columns, file);
+    let (databases, interrupt) = (Arc::clone(databases), Arc::clone(&spec.interrupt));
+    let mut stage = Stage {
+        databases,
+        load,
+        interrupt,
+        transaction: None,
+        claim,
+    };
+    Ok(staged::sink(
+        writer,
+        directory,
+        address.to_owned(),
+        move |written, batch| stage.prepare(written, batch),
+    ))
+}
+
+impl Stage {
+    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<Load, StorageError> {
+        let Stage {
+            databases,
+            load,
+            interrupt,
+            transaction,
+            claim,
+        } = self;
+        (load.rows, load.digest) = (written.rows, written.digest.clone());
+        claim.check()?;
+        let transaction = transaction.insert(Transaction::of(load, databases)?);
+        if let Err(error) = transaction.prepare(load, batch, &databases.root, interrupt) {
+            return Err(StorageError::sink(&load.sink, refusal(error)?));
+        }
+        Ok(load.clone())
+    }
+}

@@ -1,0 +1,429 @@
+//! Files of DuckDB, through its program `duckdb`. Statements go to its input, and rows travel in Parquet files in both directions.
+//!
+//! A file may come from somebody who is not trusted. So the program loads no extension, and can reach only the database and a directory of
+//! its own. The file is attached to an empty database, so that its macros cannot replace functions.
+
+use super::session::{
+    Access, Column, DUPLICATE, EachRow, ROWS, Relation, Session, StagedColumn, StagedRows, Values,
+    create_rows, refused, texts,
+};
+use super::site::JOURNALS;
+use super::values;
+use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::compute::cast;
+use arrow::datatypes::DataType as ArrowType;
+use runi_io::StorageError;
+use runi_io::temp::TempDirectory;
+use runi_model::ir::TableName;
+use runi_model::sql::{literal, quote_name};
+use runi_model::types::{DataType, TimeUnit};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+/// The files in the directory of the program.
+const INIT: &str = "init.sql";
+const ERRORS: &str = "errors.txt";
+const RESULT: &str = "result.parquet";
+const STAGED: &str = "staged.parquet";
+
+/// The program prints this line after each statement. After an error, it ends instead.
+const DONE: &str = "runi:done";
+
+#[derive(Debug)]
+pub(super) struct DuckDb {
+    program: Child,
+    output: BufReader<ChildStdout>,
+    /// Only this user can read it.
+    directory: PathBuf,
+    _parent: TempDirectory,
+}
+
+impl DuckDb {
+    /// Starts the program. `root` is the workspace, and `shown` the address of the table.
+    pub(super) fn start(root: &Path, shown: &str) -> Result<Self, StorageError> {
+        let parent = TempDirectory::create(root)?;
+        let directory = parent.path().join("duckdb");
+        let created = runi_state::create_private_directory(&directory)
+            .and_then(|()| File::create(directory.join(INIT)));
+        let errors = created
+            .and_then(|_| File::create(directory.join(ERRORS)))
+            .map_err(StorageError::io("create", &directory))?;
+        // A relative directory in `PATH` could lead to a program of the workspace.
+        let paths = std::env::var_os("PATH").unwrap_or_default();
+        let name = format!("duckdb{}", std::env::consts::EXE_SUFFIX);
+        let path = std::env::split_paths(&paths)
+            .map(|path| path.join(&name))
+            .find(|path| path.is_absolute() && path.is_file());
+        let path = path.ok_or_else(|| StorageError::environment("E2001", format!("`{shown}` needs the program `duckdb`, which is not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a cluster")))?;
+        let mut command = Command::new(&path);
+        command
+            .args(["-batch", "-bail", "-list", "-init", INIT])
+            .current_dir(&directory)
+            .env("TZ", "UTC");
+        // A signal from the terminal must not stop a commit. The program ends with its input.
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::process_group(&mut command, 0);
+        let mut program = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(errors)
+            .spawn()
+            .map_err(StorageError::io("start", path))?;
+        let output = program
+            .stdout
+            .take()
+            .ok_or_else(|| StorageError::bug("cannot start `duckdb`", "it has no output"))?;
+        Ok(Self {
+            program,
+            output: BufReader::new(output),
+            directory,
+            _parent: parent,
+        })
+    }
+
+    /// Opens the database as `db`, and starts a transaction.
+    pub(super) fn attach(mut self, path: &Path, access: Access) -> io::Result<Self> {
+        let text = |path: &Path| {
+            path.to_str()
+                .map(str::to_owned)
+                .ok_or_else(|| io::Error::other("the path is not UTF-8"))
+        };
+        let (file, directory) = (text(path)?, text(&self.directory)?);
+        let files: Vec<String> = JOURNALS
+            .into_iter()
+            .chain([""])
+            .map(|suffix| literal(&format!("{file}{suffix}")))
+            .collect();
+        let settings = [
+            "autoinstall_known_extensions = false".to_owned(),
+            "autoload_known_extensions = false".to_owned(),
+            "allow_community_extensions = false".to_owned(),
+            format!(
+                "temp_directory = {}",
+                literal(&format!("{directory}/spill"))
+            ),
+            format!(
+                "allowed_directories = [{}]",
+                literal(&format!("{directory}/"))
+            ),
+            format!("allowed_paths = [{}]", files.join(", ")),
+            "enable_external_access = false".to_owned(),
+            "lock_configuration = true".to_owned(),
+        ];
+        let old = |error| {
+            io::Error::other(format!(
+                "the program `duckdb` does not work, or is older than version 1.2: {error}"
+            ))
+        };
+        self.execute(&settings.map(|setting| format!("set {setting}")).join("; "))
+            .map_err(old)?;
+        let mode = if access == Access::Read {
+            ", read_only"
+        } else {
+            ""
+        };
+        self.execute(&format!(
+            "attach {} as db (type duckdb{mode}); begin",
+            literal(&file)
+        ))?;
+        Ok(self)
+    }
+
+    /// The error with which the program has ended. Many messages quote values, so only those of some classes are passed on.
+    fn error(&mut self) -> io::Error {
+        let status = self.end();
+        let text = std::fs::read(self.directory.join(ERRORS)).unwrap_or_default();
+        let text = String::from_utf8_lossy(&text);
+        let Some((class, message)) = text.lines().find_map(|line| line.split_once(" Error: "))
+        else {
+            return io::Error::other(format!(
+                "the program `duckdb` has ended: {}",
+                status.map_or_else(|error| error.to_string(), |it| it.to_string())
+            ));
+        };
+        match class {
+            "IO" if message.contains("lock on file")
+                || message.contains("being used by another process") =>
+            {
+                ErrorKind::ResourceBusy.into()
+            }
+            "IO" | "Permission" | "Serialization" | "Out of Memory" => {
+                io::Error::other(message.to_owned())
+            }
+            "Catalog" | "Binder" | "Dependency" => refused(message),
+            "Constraint" | "TransactionContext"
+                if message.to_ascii_lowercase().contains("duplicate key") =>
+            {
+                refused(DUPLICATE)
+            }
+            "Constraint" if message.starts_with("NOT NULL") || message.starts_with("CHECK") => {
+                refused(message)
+            }
+            "Constraint" => {
+                refused("a row breaks a constraint of the table, such as a foreign key")
+            }
+            "Conversion" | "Out of Range" | "Invalid Input" => {
+                refused("a value does not fit the type of its column")
+            }
+            _ => io::Error::other(format!("DuckDB reports an error of the class `{class}`")),
+        }
+    }
+
+    /// Waits until the program has closed the file.
+    fn end(&mut self) -> io::Result<std::process::ExitStatus> {
+        drop(self.program.stdin.take());
+        self.program.wait()
+    }
+}
+
+impl Drop for DuckDb {
+    fn drop(&mut self) {
+        if let Err(error) = self.end() {
+            tracing::debug!(%error, "cannot wait for the end of `duckdb`");
+        }
+    }
+}
+
+/// The condition for the rows of a function such as `duckdb_columns()` that are about a table. `name` is the column with its name.
+fn about(table: &TableName, name: &str) -> String {
+    let schema = literal(if table.schema.is_empty() {
+        "main"
+    } else {
+        &table.schema
+    });
+    format!(
+        "database_name = 'db' and lower(schema_name) = lower({schema}) and lower({name}) = lower({})",
+        literal(&table.name)
+    )
+}
+
+impl Session for DuckDb {
+    fn execute(&mut self, sql: &str) -> io::Result<()> {
+        // The program would take a line that starts with a dot as a command, such as `.shell`.
+        if sql.contains(char::is_control) {
+            return Err(refused(
+                "a name has a line break or another control character; rename it",
+            ));
+        }
+        let sent = self
+            .program
+            .stdin
+            .as_mut()
+            .map(|input| input.write_all(format!("{sql};\n.print {DONE}\n").as_bytes()));
+        let mut line = Vec::new();
+        while matches!(sent, Some(Ok(()))) && self.output.read_until(b'\n', &mut line)? > 0 {
+            if line.trim_ascii_end() == DONE.as_bytes() {
+                return Ok(());
+            }
+            line.clear();
+        }
+        Err(self.error())
+    }
+
+    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+        self.execute(&format!("copy ({sql}) to '{RESULT}' (format parquet)"))?;
+        let path = self.directory.join(RESULT);
+        values::each_batch(&path, |batch| {
+            let bytes = |column: &ArrayRef| match column.data_type() {
+                ArrowType::Binary => Ok(column.clone()),
+                _ => cast(&cast(column, &ArrowType::Utf8)?, &ArrowType::Binary),
+            };
+            let columns = batch
+                .columns()
+                .iter()
+                .map(bytes)
+                .collect::<Result<Vec<_>, _>>()
+                .map_err(io::Error::other)?;
+            let columns: Vec<_> = columns.iter().map(AsArray::as_binary::<i32>).collect();
+            (0..batch.num_rows()).try_for_each(|row| {
+                each(
+                    &columns
+                        .iter()
+                        .map(|it| it.is_valid(row).then(|| it.value(row)))
+                        .collect::<Vec<_>>(),
+                )
+            })
+        })?;
+        std::fs::remove_file(path)
+    }
+
+    fn stage(&mut self, rows: &StagedRows<'_>, columns: &[StagedColumn<'_>]) -> io::Result<()> {
+        create_rows(self, columns)?;
+        let path = self.directory.join(STAGED);
+        std::fs::hard_link(rows.path, &path)
+            .or_else(|_| std::fs::copy(rows.path, &path).map(drop))?;
+        self.execute(&format!(
+            "insert into {ROWS} select * from read_parquet('{STAGED}', hive_partitioning = false)"
+        ))?;
+        std::fs::remove_file(path)
+    }
+
+    fn tables(&mut self) -> io::Result<Vec<TableName>> {
+        let found = texts(
+            self,
+            "select nullif(schema_name, 'main'), table_name from duckdb_tables() where database_name = 'db'",
+        )?;
+        Ok(found
+            .into_iter()
+            .map(|[schema, name]| TableName { schema, name })
+            .collect())
+    }
+
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
+        let (of_table, of_view) = (about(table, "table_name"), about(table, "view_name"));
+        let query = format!(
+            "select 'table' from duckdb_tables() where {of_table} union all select 'view' from duckdb_views() where {of_view}"
+        );
+        let Some([kind]) = texts(self, &query)?.pop() else {
+            return Ok(None);
+        };
+        if kind != "table" {
+            return Err(refused(
+                "it is a view, and Runi does not run the code in a database file; name a table",
+            ));
+        }
+        let mut relation = Relation::default();
+        let query = format!(
+            "select column_name, data_type, not is_nullable, column_default is not null from duckdb_columns() where {of_table} order by column_index"
+        );
+        for [name, declared, required, default] in texts(self, &query)? {
+            let ty = declared.to_ascii_lowercase();
+            let values = match ty.trim_start_matches('u') {
+                "tinyint" | "smallint" | "integer" | "bigint" => Values::Integers,
+                "date" => Values::Dates,
+                "timestamp" => Values::LocalTimes,
+                "timestamp with time zone" => Values::Instants,
+                _ => Values::Other,
+            };
+            // A `boolean` and a `time` would not accept their texts.
+            let declared = if ty == "bit" || ty == "time with time zone" {
+                "VARCHAR".to_owned()
+            } else {
+                declared
+            };
+            let (is_required, has_default) = (required == "true", default == "true");
+            relation.columns.push(Column {
+                name,
+                ty,
+                declared,
+                values,
+                is_required,
+                has_default,
+                ..Column::default()
+            });
+        }
+        let keys = |kind: &str| {
+            format!(
+                "select constraint_index, unnest(constraint_column_names) from duckdb_constraints() where {of_table} and constraint_type = '{kind}'"
+            )
+        };
+        relation.primary_key = texts(self, &keys("PRIMARY KEY"))?
+            .into_iter()
+            .map(|[_, name]| name)
+            .collect();
+        relation.add_unique(&texts(self, &keys("UNIQUE"))?);
+        Ok(Some(relation))
+    }
+
+    fn name(&self, table: &TableName) -> String {
+        format!(
+            "db.{}.{}",
+            quote_name(if table.schema.is_empty() {
+                "main"
+            } else {
+                &table.schema
+            }),
+            quote_name(&table.name)
+        )
+    }
+
+    fn column_type(&self, ty: &DataType) -> String {
+        match ty {
+            DataType::Boolean => "boolean",
+            DataType::Int8 => "tinyint",
+            DataType::Int16 => "smallint",
+            DataType::Int32 => "integer",
+            DataType::Int64 => "bigint",
+            DataType::UInt8 => "utinyint",
+            DataType::UInt16 => "usmallint",
+            DataType::UInt32 => "uinteger",
+            DataType::UInt64 => "ubigint",
+            DataType::Float32 => "float",
+            DataType::Float64 => "double",
+            DataType::Decimal { precision, scale } => {
+                return format!("decimal({precision},{scale})");
+            }
+            DataType::Binary => "blob",
+            DataType::Json => "json",
+            DataType::Date => "date",
+            DataType::Time => "time",
+            DataType::Timestamp { zone: Some(_), .. } => "timestamp with time zone",
+            DataType::Timestamp {
+                unit: TimeUnit::Nanosecond,
+                ..
+            } => "timestamp_ns",
+            DataType::Timestamp { .. } => "timestamp",
+            DataType::List(item) => return format!("{}[]", self.column_type(item)),
+            DataType::Map(key, value) => {
+                return format!(
+                    "map({}, {})",
+                    self.column_type(key),
+                    self.column_type(value)
+                );
+            }
+            DataType::Struct(parts) => {
+                let parts: Vec<String> = parts
+                    .iter()
+                    .map(|(name, ty)| format!("{} {}", quote_name(name), self.column_type(ty)))
+                    .collect();
+                return format!("struct({})", parts.join(", "));
+            }
+            _ => "varchar",
+        }
+        .to_owned()
+    }
+
+    fn selected(&self, column: &Column) -> io::Result<String> {
+        let (name, ty) = (quote_name(&column.name), &column.ty);
+        let is_nested = ty.ends_with(']') || ty.starts_with("struct(") || ty.starts_with("map(");
+        if is_nested
+            && ["blob[", "blob,", "blob)"]
+                .iter()
+                .any(|blob| ty.contains(blob))
+        {
+            return Err(refused(format!(
+                "the column `{}` has bytes in a list, a struct or a map; leave it out of the contract",
+                column.name
+            )));
+        }
+        // Parquet would round the widest integers, and has no infinite dates.
+        Ok(match ty.as_str() {
+            "blob" => name,
+            _ if is_nested => format!("to_json({name})::varchar"),
+            _ => format!("{name}::varchar"),
+        })
+    }
+
+    fn equal(&self, column: &Column, left: &str, right: &str) -> String {
+        if column.ty == "varchar" {
+            format!("encode({left}) = encode({right}::varchar)")
+        } else {
+            format!("{left} = {right}")
+        }
+    }
+
+    fn fingerprint(&self, columns: &[&Column]) -> String {
+        let parts: Vec<String> = columns
+            .iter()
+            .map(|column| {
+                format!(
+                    "coalesce(sha256({}::varchar), '')",
+                    quote_name(&column.name)
+                )
+            })
+            .collect();
+        format!("sha256({})", parts.join(" || ',' || "))
+    }
+}

@@ -1,0 +1,191 @@
+//! Deletes the rows of a person. Runi decides which they are, and names them by a fingerprint, so that no value gets into the log of a server.
+
+use super::claim::Claim;
+use super::session::{Access, Column, LOAD, Session, refused};
+use super::site::Address;
+use super::state::{self, State};
+use super::{Shared, read, spelling};
+use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, StringBuilder};
+use runi_io::StorageError;
+use runi_io::connector::{ErasureFilter, Found};
+use runi_model::ir::System;
+use runi_model::sql::literal;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+const BATCH_ROWS: usize = 8192;
+
+/// The number of fingerprints in a statement.
+const FINGERPRINTS: usize = 1000;
+
+/// Where the values of deleted rows may still be, for the report of an erasure.
+pub(crate) fn what_remains(system: System) -> &'static str {
+    match system {
+        System::MySql => {
+            "the server keeps deleted rows on its disk until `optimize table`, and in its binary log"
+        }
+        System::Snowflake => {
+            "Time Travel and then Fail-safe keep deleted rows for their periods, and each clone of the table has its own rows; rows that a \
+             policy hides or masks for the role were not found"
+        }
+        System::Sqlite => {
+            "the rows were overwritten in the file; its write-ahead log keeps them while another program has it open"
+        }
+        System::DuckDb => {
+            "the file keeps deleted rows in its blocks; to remove them, copy it with `copy from database` and delete the old one"
+        }
+    }
+}
+
+pub(super) fn erase(
+    shared: &Shared,
+    address: &Address,
+    filter: &mut dyn ErasureFilter,
+    is_preview: bool,
+) -> Result<Found, StorageError> {
+    let Some(site) = shared.existing(address)? else {
+        return Ok(Found::default());
+    };
+    let (site, access, action) = if is_preview {
+        (site, Access::Read, "read")
+    } else {
+        (shared.writable(address)?, Access::Write, "write")
+    };
+    let _claim = (!is_preview)
+        .then(|| Claim::take(shared, &site, address))
+        .transpose()?;
+    let mut session = shared.connect(&site, access)?;
+    let found = search_and_delete(&mut *session, address, filter, is_preview);
+    drop(session);
+    read::forget(shared, &site, address);
+    found.map_err(|error| {
+        error
+            .downcast::<StorageError>()
+            .unwrap_or_else(address.failed(action))
+    })
+}
+
+fn search_and_delete(
+    session: &mut dyn Session,
+    address: &Address,
+    filter: &mut dyn ErasureFilter,
+    is_preview: bool,
+) -> io::Result<Found> {
+    let Some(relation) = session.describe(&address.table)? else {
+        return Ok(Found::default());
+    };
+    let names = spelling::fields(address.system, &relation, &filter.columns());
+    let (columns, names): (Vec<&Column>, Vec<String>) = relation
+        .columns
+        .iter()
+        .zip(names)
+        .filter(|(_, name)| filter.needs(name))
+        .unzip();
+    if columns.is_empty() {
+        return Ok(Found::default());
+    }
+    let (table, fingerprint) = (session.name(&address.table), session.fingerprint(&columns));
+    let load = relation
+        .column(LOAD)
+        .map_or(Ok("null".to_owned()), |column| session.selected(column))?;
+    let selected = columns
+        .iter()
+        .map(|column| session.selected(column))
+        .collect::<io::Result<Vec<_>>>()?;
+    let cells = std::iter::repeat_with(StringBuilder::new)
+        .take(names.len() + 2)
+        .collect();
+    let mut search = Search {
+        filter,
+        names,
+        cells,
+        found: Found::default(),
+        fingerprints: BTreeSet::new(),
+        loads: BTreeMap::new(),
+    };
+    session.query(
+        &format!(
+            "select {fingerprint}, {load}, {} from {table}",
+            selected.join(", ")
+        ),
+        &mut |row| search.add(row),
+    )?;
+    search.sift()?;
+    if is_preview || search.fingerprints.is_empty() {
+        return Ok(search.found);
+    }
+    if let Some(why) = relation.is_read_only {
+        return Err(refused(why));
+    }
+    for part in Vec::from_iter(search.fingerprints).chunks(FINGERPRINTS) {
+        session.execute(&format!(
+            "delete from {table} where {fingerprint} in ({})",
+            part.join(", ")
+        ))?;
+    }
+    if state::exists(session, address)? {
+        let state = State::of(session, address);
+        search
+            .loads
+            .into_iter()
+            .try_for_each(|(load, rows)| state.erased(session, load, rows))?;
+        state.note_rows(session)?;
+    }
+    session.commit()?;
+    Ok(search.found)
+}
+
+struct Search<'a> {
+    filter: &'a mut dyn ErasureFilter,
+    names: Vec<String>,
+    /// The fingerprints and the loads of the rows that wait for the filter, and then the columns with the `names`.
+    cells: Vec<StringBuilder>,
+    found: Found,
+    /// Those of the person's rows, as literals.
+    fingerprints: BTreeSet<String>,
+    /// How many of these rows each load has added.
+    loads: BTreeMap<i64, usize>,
+}
+
+impl Search<'_> {
+    fn add(&mut self, row: &[Option<&[u8]>]) -> io::Result<()> {
+        self.cells
+            .iter_mut()
+            .zip(row)
+            .for_each(|(column, cell)| column.append_option(cell.map(String::from_utf8_lossy)));
+        if self
+            .cells
+            .first()
+            .is_some_and(|column| column.len() >= BATCH_ROWS)
+        {
+            self.sift()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn sift(&mut self) -> io::Result<()> {
+        let cells: Vec<_> = self.cells.iter_mut().map(StringBuilder::finish).collect();
+        let [fingerprints, loads, columns @ ..] = cells.as_slice() else {
+            return Ok(());
+        };
+        let columns = self
+            .names
+            .iter()
+            .zip(columns)
+            .map(|(name, column)| (name, Arc::new(column.clone()) as ArrayRef));
+        let batch = RecordBatch::try_from_iter(columns).map_err(io::Error::other)?;
+        for row in self
+            .found
+            .count(self.filter.sift(&batch).map_err(io::Error::other)?)
+            .set_indices()
+        {
+            self.fingerprints.insert(literal(fingerprints.value(row)));
+            if let Ok(load) = loads.value(row).parse() {
+                *self.loads.entry(load).or_default() += 1;
+            }
+        }
+        Ok(())
+    }
+}

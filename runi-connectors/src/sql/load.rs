@@ -1,0 +1,345 @@
+//! The load of one table, inside of the transaction for all tables of a database.
+//!
+//! The transaction also adds a row to the log of loads. So whoever publishes again finds out that it is done, and the next run, what the table
+//! has already.
+
+use super::changes::{Changes, check_cascades};
+use super::session::{LOAD, Relation, Session, StagedRows, has_row, number, refused};
+use super::site::Address;
+use super::state::{self, INHERITED, Logged, MASK_KEY, Position, State};
+use crate::common::staged;
+use runi_io::LATER;
+use runi_io::sink::{Batch, Decision, Ending, LastBatch, NO_POSITION, SinkSpec, TableState};
+use runi_model::ir::{Location, WriteMode};
+use runi_model::record::{BatchRecord, NotWritten};
+use serde::{Deserialize, Serialize};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use uuid::Uuid;
+
+/// What a publish needs. It has no statements, because the table may change until a killed run is completed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Load {
+    pub(super) id: String,
+    pub(super) location: Location,
+    pub(super) sink: String,
+    pub(super) run: String,
+    /// The file with the staged rows. The path starts at the workspace, which may be moved.
+    file: String,
+    pub(super) digest: String,
+    pub(super) rows: u64,
+    changes: Changes,
+    #[serde(skip)]
+    again: bool,
+    found: Found,
+}
+
+/// What a load has found out when it was prepared.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Found {
+    /// Whether the table did not exist.
+    is_new: bool,
+    /// Whether the table has these rows already.
+    is_unchanged: bool,
+    series: String,
+    identity: Option<BatchRecord>,
+    /// The number of the last load of the table before this one.
+    before: i64,
+    /// The number of the last load of the same series.
+    before_in_series: Option<i64>,
+    /// Whether the rows of that load are removed, although the sink adds rows.
+    replaces: bool,
+    positions: Vec<Position>,
+}
+
+impl Load {
+    pub(super) fn new(spec: &SinkSpec<'_>, changes: Changes, file: String) -> Self {
+        Self {
+            id: Uuid::now_v7().to_string(),
+            location: spec.location.clone(),
+            sink: spec.name.to_owned(),
+            run: spec.run_id.to_owned(),
+            file,
+            digest: String::new(),
+            rows: 0,
+            changes,
+            again: spec.again,
+            found: Found::default(),
+        }
+    }
+
+    /// Compares the batch with the last one of this sink, and changes the table. `root` is the workspace.
+    pub(super) fn prepare(
+        &mut self,
+        table: &mut Table<'_>,
+        batch: &Batch,
+        root: &Path,
+        interrupt: &AtomicBool,
+    ) -> io::Result<Ending> {
+        self.found.is_new = table.found.is_none();
+        let target = table.shape(&self.changes)?;
+        self.compare(table, batch)?;
+        if self.found.is_unchanged {
+            return Ok(Ending::NotWritten(NotWritten::Unchanged));
+        }
+        self.apply(
+            table,
+            &target,
+            &StagedRows {
+                path: &runi_state::path_without_links(root, &self.file)?,
+                interrupt,
+            },
+        )
+    }
+
+    /// Changes the table after the transaction of [`Load::prepare`] was lost, unless it was committed.
+    pub(super) fn repeat(&self, table: &mut Table<'_>, root: &Path) -> io::Result<Ending> {
+        let found = &self.found;
+        if found.is_unchanged {
+            return Ok(Ending::NotWritten(NotWritten::Unchanged));
+        }
+        if table
+            .state
+            .has_load(table.session, &self.id, found.before)?
+        {
+            return Ok(Ending::Published);
+        }
+        if staged::unchanged(root, &self.file, &self.digest)?.is_none() {
+            return Ok(Ending::NotWritten(NotWritten::Deleted));
+        }
+        if table.found.is_none() && !found.is_new {
+            return Err(refused("somebody else removed it while the run published"));
+        }
+        let target = table.shape(&self.changes)?;
+        // Another machine may have run the same scenario since this one was killed.
+        let is_overtaken = table
+            .state
+            .last_of(table.session, &found.series)?
+            .map(|last| last.number)
+            != found.before_in_series;
+        let only_adds = self.changes.mode == WriteMode::Append && !found.replaces;
+        if is_overtaken || !only_adds && table.state.last_number(table.session)? != found.before {
+            return Err(refused("somebody else changed it while the run published"));
+        }
+        // After its decision, a publish only goes forward, so no signal stops it.
+        self.apply(
+            table,
+            &target,
+            &StagedRows {
+                path: &runi_state::path_without_links(root, &self.file)?,
+                interrupt: &AtomicBool::new(false),
+            },
+        )
+    }
+
+    fn compare(&mut self, table: &mut Table<'_>, batch: &Batch) -> io::Result<()> {
+        let (
+            Table {
+                session,
+                state,
+                name,
+                ..
+            },
+            found,
+            sink,
+        ) = (table, &mut self.found, &self.sink);
+        let session = &mut **session;
+        // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
+        found.series = state::series(
+            &batch.series,
+            if batch.identity.is_some() {
+                "batches"
+            } else {
+                "other"
+            },
+        );
+        found.identity.clone_from(&batch.identity);
+        found.before = state.last_number(session)?;
+        let positions = state::series(&batch.series, "");
+        let position = if batch.position.is_some() {
+            state.position_id(session, &positions)?
+        } else {
+            None
+        };
+        found.positions.extend(
+            batch
+                .new_position()
+                .map(|new| Position::new(positions, new.id, &new.bytes)),
+        );
+        if let Some(id) = batch.mask_keys.get(sink) {
+            batch
+                .check_mask_key(sink, state.position_id(session, MASK_KEY)?)
+                .map_err(refused)?;
+            found
+                .positions
+                .push(Position::new(MASK_KEY.to_owned(), *id, &[]));
+        }
+        let last = state.last_of(session, &found.series)?;
+        if last.is_none()
+            && self.changes.mode == WriteMode::Append
+            && !self.again
+            && let Some(inherited) = state.last_inherited(session, &found.series)?
+        {
+            batch
+                .check_inherited(
+                    sink,
+                    inherited.identity.map(|identity| identity.inputs),
+                    position,
+                )
+                .map_err(refused)?;
+        }
+        found.before_in_series = last.as_ref().map(|last| last.number);
+        let has_rows = has_row(session, name)?;
+        let last = last.filter(|last| has_rows || last.rows == 0);
+        let compared = last.as_ref().map(|last| {
+            let [old, new] = [&last.identity, &batch.identity].map(|identity| {
+                identity
+                    .as_ref()
+                    .map(|it| (&it.inputs, &it.scenario))
+                    .unzip()
+            });
+            LastBatch {
+                has_same_inputs: old.0 == new.0,
+                has_same_scenario: old.1 == new.1,
+            }
+        });
+        // The table has got its new columns already.
+        let stored = TableState {
+            last: compared,
+            position: position.unwrap_or(NO_POSITION),
+            has_rows,
+            lacks_columns: false,
+        };
+        let decision = batch
+            .decide(sink, &self.changes.mode, self.again, stored)
+            .map_err(refused)?;
+        (found.is_unchanged, found.replaces) = (
+            decision == Decision::Skip,
+            decision == Decision::ReplaceLast,
+        );
+        if let Some(last) = last.filter(|_| found.replaces && !self.again)
+            && number(
+                session,
+                &format!("select count(*) from {name} where {LOAD} = {}", last.number),
+            )? != Some(last.rows)
+        {
+            return Err(refused(format!(
+                "the rows that the last run has added cannot be replaced, because somebody has changed them; remove these rows and run with \
+                 `--rerun={sink}`"
+            )));
+        }
+        Ok(())
+    }
+
+    fn apply(
+        &self,
+        table: &mut Table<'_>,
+        target: &Relation,
+        rows: &StagedRows<'_>,
+    ) -> io::Result<Ending> {
+        let (
+            Table {
+                session,
+                state,
+                name,
+                address,
+                ..
+            },
+            found,
+        ) = (table, &self.found);
+        let session = &mut **session;
+        if let Some(earlier) = found.before_in_series.filter(|_| found.replaces) {
+            let replaced = format!("{name} where {LOAD} = {earlier}");
+            if has_row(session, &replaced)? {
+                check_cascades(session, &address.table)?;
+                session.execute(&format!("delete from {replaced}"))?;
+            }
+        }
+        let mut last = state.last_number(session)?;
+        if last == 0
+            && target.column(LOAD).is_some()
+            && let Some(inherited) = state.inherited(session)?
+        {
+            // The table may be a copy from another database, whose loads had the same numbers.
+            last = inherited.max(0);
+            state.store(
+                session,
+                &Position::new(INHERITED.to_owned(), inherited, &[]),
+            )?;
+        }
+        // Somebody may swap two tables. Then a load must not find the rows of another one under its number.
+        let number = last.max(state.greatest_number(session)?).saturating_add(1);
+        self.changes
+            .spelled(address.system, Some(target))
+            .make(session, name, target, rows, number)?;
+        let logged = Logged {
+            number,
+            rows: i64::try_from(self.rows).unwrap_or(i64::MAX),
+            identity: found.identity.clone(),
+        };
+        state.log(session, &found.series, &self.id, &self.run, &logged)?;
+        found
+            .positions
+            .iter()
+            .try_for_each(|position| state.store(session, position))?;
+        state.note_rows(session)?;
+        Ok(Ending::Published)
+    }
+}
+
+/// A table that no other run can load until the session ends.
+pub(super) struct Table<'a> {
+    session: &'a mut dyn Session,
+    address: &'a Address,
+    /// As in SQL.
+    name: String,
+    state: State,
+    /// `None` if it does not exist.
+    found: Option<Relation>,
+}
+
+impl<'a> Table<'a> {
+    pub(super) fn hold(session: &'a mut dyn Session, address: &'a Address) -> io::Result<Self> {
+        // A server may still commit the load of a killed run.
+        if !session.hold(address)? {
+            return Err(io::Error::new(
+                ErrorKind::ResourceBusy,
+                format!("another run is still loading the table; {LATER}"),
+            ));
+        }
+        state::create(session, address)?;
+        let found = session.describe(&address.table)?;
+        Ok(Self {
+            name: session.name(&address.table),
+            state: State::of(session, address),
+            session,
+            address,
+            found,
+        })
+    }
+
+    /// Creates the table or its new columns. This comes before any query of the table, which would keep MySQL from changing it.
+    fn shape(&mut self, changes: &Changes) -> io::Result<Relation> {
+        let found = self.found.take();
+        let changes = changes.spelled(self.address.system, found.as_ref());
+        if let Some(target) = &found {
+            changes.check(target)?;
+            changes.check_followers(self.session, &self.address.table, target)?;
+        }
+        let definitions = changes.definitions(self.session, &self.name, found.as_ref());
+        definitions
+            .iter()
+            .try_for_each(|sql| self.session.define(sql))?;
+        // A table on which the user has no privileges seems to be missing. Its first query fails before anything is forgotten.
+        if self.state.was_emptied(self.session)? || found.is_none() {
+            self.state.forget(self.session)?;
+        }
+        let shaped = if definitions.is_empty() {
+            found
+        } else {
+            self.session.describe(&self.address.table)?
+        };
+        shaped.ok_or_else(|| refused("somebody else removed it while the run published"))
+    }
+}

@@ -1,0 +1,258 @@
+//! A connection to a server.
+
+use crate::common::tls;
+use crate::sql::session::{DUPLICATE, EachRow, refused};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error, IoError, Opts, OptsBuilder, ServerError, SslOpts, Value};
+use runi_io::LATER;
+use runi_io::runtime::runtime;
+use rustls::RootCertStore;
+use std::fmt::Write as _;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+use url::Url;
+use zeroize::Zeroizing;
+
+/// Names and texts are quoted as in standard SQL, a value that does not fit is an error, and all times are in UTC. A run can last longer
+/// than the limits of the server.
+const SETTINGS: &str = "set names utf8mb4, autocommit = 1, time_zone = '+00:00', sql_safe_updates = 0, sql_big_selects = 1, \
+                        sql_select_limit = 18446744073709551615, wait_timeout = 2000000, net_write_timeout = 600, lock_wait_timeout = 30, \
+                        innodb_lock_wait_timeout = 30, \
+                        sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES,STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
+
+/// Without a higher level, MariaDB compares each row with each other one if a table has no index.
+const OF_MARIADB: &str = "set max_statement_time = 0, join_cache_level = 4";
+const OF_MYSQL: &str = "set max_execution_time = 0";
+
+const CONNECT: Duration = Duration::from_secs(15);
+
+/// How long a statement may take that does not depend on the number of rows.
+const ANSWER: Duration = Duration::from_secs(60);
+
+pub(super) struct Connection {
+    /// `None` after its end.
+    conn: Option<Conn>,
+    options: Opts,
+    pub(super) is_mariadb: bool,
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // The options contain the password.
+        f.debug_struct("Connection").finish_non_exhaustive()
+    }
+}
+
+/// Waits for a request in a thread of its own, because the caller may already be inside an async runtime.
+fn wait<T: Send>(request: impl Future<Output = io::Result<T>> + Send) -> io::Result<T> {
+    let runtime = runtime()?;
+    let result = std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .spawn_scoped(scope, || runtime.block_on(request))
+            .map(|it| it.join())
+    });
+    result?.map_err(|_| io::Error::other("the server has sent an invalid answer"))?
+}
+
+async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, Error>>,
+) -> io::Result<T> {
+    let late = |_| {
+        io::Error::new(
+            ErrorKind::TimedOut,
+            format!("the server does not answer; {LATER}"),
+        )
+    };
+    tokio::time::timeout(limit, request)
+        .await
+        .map_err(late)?
+        .map_err(failed)
+}
+
+impl Connection {
+    pub(super) fn open(url: &str, password: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
+        let invalid = |error: String| io::Error::new(ErrorKind::InvalidInput, error);
+        let mut url = Url::parse(&url.replacen("mariadb://", "mysql://", 1))
+            .map_err(|error| invalid(error.to_string()))?;
+        let encryption = tls::authorities(&mut url)?.map(|mut authorities| {
+            // The library takes the default, and panics without one. This fails if there is one already.
+            let _ = rustls::crypto::ring::default_provider().install_default();
+            authorities
+                .retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
+            let authorities = authorities
+                .into_iter()
+                .map(|certificate| certificate.to_vec().into())
+                .collect();
+            SslOpts::default()
+                .with_disable_built_in_roots(true)
+                .with_root_certs(authorities)
+        });
+        let password = password
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            .or_else(|| std::env::var("MYSQL_PWD").ok());
+        let options = OptsBuilder::from_opts(
+            Opts::from_url(url.as_str()).map_err(|error| invalid(error.to_string()))?,
+        );
+        // The library would change to a socket that the server names.
+        let options = options
+            .prefer_socket(false)
+            .pass(password)
+            .ssl_opts(encryption)
+            .tcp_keepalive(Some(Duration::from_secs(60)));
+        Self::with(options.into())
+    }
+
+    /// Another connection to the same database.
+    pub(super) fn another(&self) -> io::Result<Self> {
+        Self::with(self.options.clone())
+    }
+
+    fn with(options: Opts) -> io::Result<Self> {
+        let connect = async {
+            let mut conn = Conn::new(options.clone()).await?;
+            let version: Option<Value> = conn.query_first("select version()").await?;
+            let is_mariadb = matches!(version, Some(Value::Bytes(version)) if String::from_utf8_lossy(&version).contains("MariaDB"));
+            conn.query_drop(SETTINGS).await?;
+            conn.query_drop(if is_mariadb { OF_MARIADB } else { OF_MYSQL })
+                .await?;
+            Ok((conn, is_mariadb))
+        };
+        // Whatever the server says, it is not about rows.
+        let (conn, is_mariadb) = wait(within(CONNECT, connect)).map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied => io::Error::other(format!("{error}; check the user and the password of the connection")),
+            _ if error.to_string().contains("certificate") => {
+                io::Error::other(format!("{error}; name the certificate of its authority in the address: `?sslrootcert=/path/ca.pem`"))
+            }
+            _ => io::Error::other(error.to_string()),
+        })?;
+        Ok(Self {
+            conn: Some(conn),
+            options,
+            is_mariadb,
+        })
+    }
+
+    fn conn(&mut self) -> io::Result<&mut Conn> {
+        self.conn
+            .as_mut()
+            .ok_or_else(|| ErrorKind::NotConnected.into())
+    }
+
+    pub(super) fn execute(&mut self, sql: &str) -> io::Result<()> {
+        let request = self.conn()?.query_drop(sql);
+        wait(async { request.await.map_err(failed) })
+    }
+
+    /// Without an answer, nobody knows whether the transaction is committed, and the next run finds out.
+    pub(super) fn commit(&mut self) -> io::Result<()> {
+        wait(within(ANSWER, self.conn()?.query_drop("commit")))
+    }
+
+    pub(super) fn insert(&mut self, sql: &str, values: Vec<Value>) -> io::Result<()> {
+        let request = self.conn()?.exec_drop(sql, values);
+        wait(async { request.await.map_err(failed) })
+    }
+
+    /// It is a prepared statement, because the server would round floats to six digits in the text of a result.
+    pub(super) fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+        let conn = self.conn()?;
+        let result = wait(async move {
+            let mut rows = conn.exec_iter(sql, ()).await.map_err(failed)?;
+            let mut numbers = vec![String::new(); rows.columns_ref().len()];
+            while let Some(row) = rows.next().await.map_err(failed)? {
+                let cells = numbers
+                    .iter_mut()
+                    .enumerate()
+                    .map(|(at, number)| text(row.as_ref(at).unwrap_or(&Value::NULL), number));
+                each(&cells.collect::<io::Result<Vec<_>>>()?)?;
+            }
+            Ok(())
+        });
+        if result
+            .as_ref()
+            .is_err_and(|error| error.kind() == ErrorKind::Interrupted)
+        {
+            // Before any other statement, the library would read the remaining rows.
+            self.conn = None;
+        }
+        result
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let Some(mut conn) = self.conn.take() else {
+            return;
+        };
+        // The server would do the same a moment later, when the next run may already ask for the locks.
+        let end = async move {
+            conn.query_drop("rollback; do release_all_locks()").await?;
+            conn.disconnect().await
+        };
+        if let Err(error) = wait(within(CONNECT, end)) {
+            tracing::debug!(%error, "the connection has already ended");
+        }
+    }
+}
+
+/// The text of a cell. That of a number is written to `number`.
+fn text<'a>(value: &'a Value, number: &'a mut String) -> io::Result<Option<&'a [u8]>> {
+    number.clear();
+    match value {
+        Value::NULL => return Ok(None),
+        Value::Bytes(bytes) => return Ok(Some(bytes)),
+        Value::Int(value) => write!(number, "{value}"),
+        Value::UInt(value) => write!(number, "{value}"),
+        Value::Float(value) => write!(number, "{value}"),
+        Value::Double(value) => write!(number, "{value}"),
+        Value::Date(..) | Value::Time(..) => {
+            return Err(io::Error::other(
+                "the server has sent a time in an unexpected form",
+            ));
+        }
+    }
+    .map_err(io::Error::other)?;
+    Ok(Some(number.as_bytes()))
+}
+
+/// Converts an error of the library, without the values that many messages of the server contain.
+fn failed(error: Error) -> io::Error {
+    let ServerError {
+        code,
+        message,
+        state,
+    } = match error {
+        Error::Server(reported) => reported,
+        Error::Io(IoError::Io(error)) if error.to_string().contains("certificate") => {
+            return io::Error::other(error.to_string());
+        }
+        Error::Io(IoError::Io(error)) => return io::Error::other(format!("{error}; {LATER}")),
+        other => return io::Error::other(other.to_string()),
+    };
+    match (code, state.get(..2).unwrap_or_default()) {
+        (1044 | 1045 | 1142 | 1143 | 1227 | 1698, _) => {
+            io::Error::new(ErrorKind::PermissionDenied, message)
+        }
+        (1205, _) => io::Error::other(format!(
+            "another session has kept the table or its rows locked for 30 s; {LATER}"
+        )),
+        (1412, _) => runi_io::StaleSnapshot.into(),
+        (1062 | 1586, _) => refused(DUPLICATE),
+        // These name a column or a constraint.
+        (1048 | 1364 | 1451 | 1452 | 3819 | 4025, _) | (_, "42") => refused(message),
+        (1265 | 1366, _) | (_, "01" | "22") => refused(format!(
+            "a value does not fit the type of its column (error {code}); change that type, or cast the value"
+        )),
+        (_, "21" | "23" | "44" | "45") => refused(format!(
+            "a constraint or a trigger of the table refuses a row (error {code})"
+        )),
+        // The server is full, read-only, or in conflict with another session.
+        (1021 | 1114 | 1290, _) | (_, "08" | "40") => {
+            io::Error::other(format!("{message}; {LATER}"))
+        }
+        _ => io::Error::other(format!(
+            "the server reports the error {code}, which `perror {code}` explains"
+        )),
+    }
+}

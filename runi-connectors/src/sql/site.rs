@@ -1,0 +1,287 @@
+//! Finds the database of a table, and connects to it.
+
+use super::duckdb::DuckDb;
+use super::mysql::MySql;
+use super::session::{Access, Session};
+use super::snowflake::Snowflake;
+use super::sqlite::Sqlite;
+use super::{Shared, read};
+use crate::common::connections::Login;
+use runi_io::path::output_file;
+use runi_io::source::SourceSpec;
+use runi_io::source::local::{check_inside, resolve};
+use runi_io::{LATER, StorageError};
+use runi_model::ir::{Format, Location, System, TableName, database};
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// How long a session waits for the lock that another program has on a file.
+const PATIENCE: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// What SQLite and DuckDB add to the name of a database for its journals.
+pub(super) const JOURNALS: [&str; 6] = [
+    "-journal",
+    "-wal",
+    "-shm",
+    ".wal",
+    ".wal.checkpoint",
+    ".wal.recovery",
+];
+
+/// A table, as a scenario names it.
+#[derive(Debug)]
+pub(super) struct Address {
+    pub(super) system: System,
+    connection: Option<String>,
+    /// The address of the database, or the path of its file.
+    database: String,
+    pub(super) table: TableName,
+    /// The whole address. That of a file has a scheme too, which tells a publish journal its connector.
+    pub(super) shown: String,
+}
+
+impl Address {
+    pub(super) fn of(location: &Location) -> Result<Self, StorageError> {
+        let path = &location.path;
+        match (
+            &location.format,
+            path.rsplit_once('/'),
+            TableName::of_address(path),
+        ) {
+            (Format::Database { system, connection }, Some((database, _)), Some(table)) => {
+                Ok(Self {
+                    system: *system,
+                    connection: connection.clone(),
+                    database: database.to_owned(),
+                    table,
+                    shown: if connection.is_some() {
+                        path.clone()
+                    } else {
+                        format!("{}://{path}", system.name())
+                    },
+                })
+            }
+            _ => Err(StorageError::NoConnector { path: path.clone() }),
+        }
+    }
+
+    /// What Runi's own tables call the table.
+    pub(super) fn target(&self) -> String {
+        self.table.to_string()
+    }
+
+    /// One of Runi's own tables. In Snowflake, each schema has them, because a role often may write to only one.
+    pub(super) fn own(&self, name: &str) -> TableName {
+        let schema = if self.system == System::Snowflake {
+            self.table.schema.clone()
+        } else {
+            String::new()
+        };
+        TableName {
+            schema,
+            name: name.to_owned(),
+        }
+    }
+
+    /// A short name for a lock. A server has the same locks for all of its databases.
+    pub(super) fn lock(&self, purpose: &str) -> String {
+        let database = self
+            .database
+            .rsplit('/')
+            .next()
+            .filter(|_| self.connection.is_some())
+            .unwrap_or_default();
+        let hash = blake3::hash(format!("{database}/{}", self.target()).as_bytes()).to_hex();
+        format!("runi-{purpose}-{}", hash.get(..24).unwrap_or_default())
+    }
+
+    /// For `map_err`. `action` is `read` or `write`.
+    pub(super) fn failed(
+        &self,
+        action: &'static str,
+    ) -> impl FnOnce(io::Error) -> StorageError + use<> {
+        let failed = StorageError::io(action, self.shown.clone());
+        move |error| {
+            if error.kind() == ErrorKind::Interrupted {
+                StorageError::Interrupted
+            } else {
+                failed(error)
+            }
+        }
+    }
+
+    pub(super) fn missing(&self, source: &str) -> StorageError {
+        StorageError::NoInput {
+            source_name: source.to_owned(),
+            pattern: self.shown.clone(),
+            nearest: None,
+        }
+    }
+}
+
+/// A database that can be reached.
+#[derive(Debug)]
+pub(super) struct Site {
+    /// The same for all paths of a file.
+    pub(super) key: String,
+    pub(super) kind: Kind,
+    /// The address of the table, for errors.
+    shown: String,
+}
+
+#[derive(Debug)]
+pub(super) enum Kind {
+    MySql(Login),
+    Snowflake(Login),
+    /// The paths have no links.
+    Sqlite(PathBuf),
+    DuckDb(PathBuf),
+}
+
+impl Site {
+    fn of_file(address: &Address, path: PathBuf) -> Result<Self, StorageError> {
+        // A link or a pipe in the place of a journal would lead the database to other files.
+        for suffix in JOURNALS.into_iter().chain([""]) {
+            let mut name = path.clone().into_os_string();
+            name.push(suffix);
+            runi_state::check_file(name.as_ref())?;
+        }
+        let key = path.to_string_lossy().into_owned();
+        let kind = if address.system == System::Sqlite {
+            Kind::Sqlite(path)
+        } else {
+            Kind::DuckDb(path)
+        };
+        Ok(Self {
+            key,
+            kind,
+            shown: address.shown.clone(),
+        })
+    }
+}
+
+impl Shared {
+    /// `None` if the file of the database does not exist.
+    pub(super) fn existing(&self, address: &Address) -> Result<Option<Site>, StorageError> {
+        if address.connection.is_some() {
+            return self.writable(address).map(Some);
+        }
+        let file = Location::new(&address.database, Format::Arrow);
+        let spec = SourceSpec::of(&address.table.name, &file, None, &self.root);
+        let path = resolve(&spec)?;
+        if !path.exists() {
+            return Ok(None);
+        }
+        check_inside(&spec, &path)?;
+        Site::of_file(
+            address,
+            path.canonicalize()
+                .map_err(StorageError::io("read", &path))?,
+        )
+        .map(Some)
+    }
+
+    /// Creates the directory of a file.
+    pub(super) fn writable(&self, address: &Address) -> Result<Site, StorageError> {
+        let Some(connection) = &address.connection else {
+            return Site::of_file(address, output_file(&self.root, &address.database)?);
+        };
+        // After a kill, another environment may publish, in which the name means another database.
+        let login = self
+            .logins
+            .get(connection)
+            .filter(|login| database(&login.url).as_ref() == Some(&address.database));
+        let login = login.ok_or_else(|| StorageError::NoConnection {
+            connection: connection.clone(),
+        })?;
+        let kind = if address.system == System::Snowflake {
+            Kind::Snowflake(login.clone())
+        } else {
+            Kind::MySql(login.clone())
+        };
+        Ok(Site {
+            key: format!("{}://{connection}", address.system.name()),
+            kind,
+            shown: address.shown.clone(),
+        })
+    }
+
+    /// Starts a transaction. It waits while others have locked the file.
+    pub(super) fn connect(
+        &self,
+        site: &Site,
+        access: Access,
+    ) -> Result<Box<dyn Session>, StorageError> {
+        self.connect_until(site, access, &AtomicBool::new(false))
+    }
+
+    /// The same, but it stops waiting when `interrupt` is set.
+    pub(super) fn connect_until(
+        &self,
+        site: &Site,
+        access: Access,
+        interrupt: &AtomicBool,
+    ) -> Result<Box<dyn Session>, StorageError> {
+        let failed = StorageError::io(
+            if access == Access::Read {
+                "read"
+            } else {
+                "write"
+            },
+            &site.shown,
+        );
+        let mut since = Instant::now();
+        loop {
+            if access == Access::Write {
+                read::end_snapshot(self, site);
+            }
+            match self.try_connect(site, access)? {
+                Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
+                session => return session.map_err(failed),
+            }
+            if interrupt.load(Relaxed) {
+                return Err(StorageError::Interrupted);
+            }
+            if self.is_writing(site) {
+                // Another run of this process publishes, which may take long but will end.
+                since = Instant::now();
+            } else if since.elapsed() > PATIENCE {
+                let why = format!(
+                    "another program has kept the file locked for {} s; close it there, and {LATER}",
+                    PATIENCE.as_secs()
+                );
+                return Err(failed(io::Error::new(ErrorKind::ResourceBusy, why)));
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    fn try_connect(
+        &self,
+        site: &Site,
+        access: Access,
+    ) -> Result<io::Result<Box<dyn Session>>, StorageError> {
+        fn boxed(session: impl Session + 'static) -> Box<dyn Session> {
+            Box::new(session)
+        }
+        let password = |login: &Login| {
+            login
+                .password
+                .as_ref()
+                .map(|it| runi_io::secret::password(it, &self.secrets, &self.root))
+                .transpose()
+        };
+        Ok(match &site.kind {
+            Kind::MySql(login) => MySql::open(&login.url, password(login)?, access).map(boxed),
+            Kind::Snowflake(login) => Snowflake::open(&login.url, password(login)?).map(boxed),
+            Kind::Sqlite(path) => Sqlite::open(path, access).map(boxed),
+            Kind::DuckDb(path) => DuckDb::start(&self.root, &site.shown)?
+                .attach(path, access)
+                .map(boxed),
+        })
+    }
+}

@@ -1,0 +1,394 @@
+//! A session in the protocol that the drivers of Snowflake speak: JSON over HTTPS.
+
+use super::http::{Http, RequestKind, invalid_answer};
+use super::login;
+use crate::sql::session::refused;
+use runi_io::LATER;
+use runi_model::ir::SnowflakeUrl;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::io::{self, ErrorKind};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+use ureq::http::Request;
+use url::Url;
+use uuid::Uuid;
+use zeroize::Zeroizing;
+
+const IN_PROGRESS: [&str; 2] = ["333333", "333334"];
+const TOKEN_EXPIRED: &str = "390112";
+/// It also stands for an object on which the role has no privileges.
+const DOES_NOT_EXIST: &str = "002003";
+
+const JSON: &str = "application/json";
+/// Allows results in Arrow.
+const RESULTS: &str = "application/snowflake";
+
+/// How often a statement in progress is checked. The server itself lets most of these requests wait.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// What the server does with a text.
+#[derive(Clone, Copy)]
+pub(super) enum Task {
+    Run,
+    /// It checks the names, the types and the privileges, and changes nothing.
+    Compile,
+    /// It runs this number of statements, and stops at the first error.
+    RunSeveral(usize),
+    /// It tells where the file of a `put` has to go.
+    Put,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Answer {
+    #[serde(default)]
+    pub(super) success: bool,
+    code: Option<String>,
+    message: Option<String>,
+    #[serde(default)]
+    data: Value,
+}
+
+struct Tokens {
+    session: Zeroizing<String>,
+    /// It gets a new token for the session, which is needed each hour.
+    master: Zeroizing<String>,
+}
+
+pub(super) struct Client {
+    pub(super) http: Http,
+    tokens: Mutex<Tokens>,
+    statements: AtomicU64,
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+/// The text under a key, which is empty if it is missing.
+pub(super) fn text<'a>(object: &'a Value, key: &str) -> &'a str {
+    object.get(key).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// A request to the server. Without a body, it is a `GET`.
+struct Call<'a> {
+    url: Url,
+    body: Option<&'a Value>,
+    accept: &'static str,
+    kind: RequestKind,
+}
+
+impl<'a> Call<'a> {
+    fn new(
+        http: &Http,
+        path: &str,
+        settings: &[(&str, &str)],
+        body: Option<&'a Value>,
+    ) -> io::Result<Self> {
+        // Any other start could change the host.
+        let url = path
+            .starts_with('/')
+            .then(|| Url::parse_with_params(&format!("{}{path}", http.base), settings).ok())
+            .flatten();
+        Ok(Self {
+            url: url.ok_or_else(invalid_answer)?,
+            body,
+            accept: JSON,
+            kind: RequestKind::Statement,
+        })
+    }
+
+    /// Each try has the same `requestId`, by which the server knows that it must not run a statement twice.
+    fn send(&self, http: &Http, token: Option<&str>) -> io::Result<Answer> {
+        let body = Zeroizing::new(self.body.map(Value::to_string).unwrap_or_default());
+        let start = chrono::Utc::now().timestamp_millis().to_string();
+        let answer = http.send(self.kind, |earlier| {
+            let mut url = self.url.clone();
+            url.query_pairs_mut()
+                .append_pair("request_guid", &Uuid::new_v4().to_string());
+            if earlier > 0 {
+                url.query_pairs_mut()
+                    .append_pair("retryCount", &earlier.to_string())
+                    .append_pair("clientStartTime", &start);
+            }
+            let mut request = Request::builder()
+                .method(if self.body.is_some() { "POST" } else { "GET" })
+                .uri(url.as_str());
+            if let Some(token) = token {
+                request = request.header("authorization", format!("Snowflake Token=\"{token}\""));
+            }
+            request
+                .header("content-type", JSON)
+                .header("accept", self.accept)
+                .body(body.as_bytes())
+                .map_err(|_| invalid_answer())
+        })?;
+        serde_json::from_slice(&answer).map_err(|_| invalid_answer())
+    }
+}
+
+impl Client {
+    pub(super) fn open(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
+        let (http, body, id) = (
+            Http::new(url)?,
+            login::body(url, secret)?,
+            Uuid::new_v4().to_string(),
+        );
+        let mut settings = vec![
+            ("requestId", id.as_str()),
+            ("databaseName", url.database.as_str()),
+        ];
+        settings.extend(url.warehouse.as_deref().map(|name| ("warehouse", name)));
+        settings.extend(url.role.as_deref().map(|name| ("roleName", name)));
+        let call = Call {
+            kind: RequestKind::Login,
+            ..Call::new(&http, "/session/v1/login-request", &settings, Some(&body))?
+        };
+        let Answer {
+            success,
+            message,
+            data,
+            ..
+        } = call.send(&http, None)?;
+        if !success {
+            let why = message.unwrap_or_default();
+            return Err(io::Error::other(format!(
+                "{}; check the user, the role and the secret of the connection",
+                why.trim_end_matches('.')
+            )));
+        }
+        let tokens = Tokens {
+            session: text(&data, "token").to_owned().into(),
+            master: text(&data, "masterToken").to_owned().into(),
+        };
+        let client = Self {
+            http,
+            tokens: Mutex::new(tokens),
+            statements: AtomicU64::new(0),
+        };
+        // The server accepts a login to a database that it does not find. All tables would seem to be missing.
+        if data
+            .pointer("/sessionInfo/databaseName")
+            .is_some_and(|name| name.as_str().is_none_or(str::is_empty))
+        {
+            let why = format!(
+                "the database `{}` does not exist, or the role may not use it; check the address of the connection",
+                url.database
+            );
+            return Err(io::Error::other(why));
+        }
+        Ok(client)
+    }
+
+    /// Sends a request of the session. If its token has expired, the request is sent again with a new one.
+    fn call(&self, call: &Call<'_>) -> io::Result<Answer> {
+        let used = runi_model::lock(&self.tokens).session.clone();
+        let answer = call.send(&self.http, Some(used.as_str()))?;
+        if answer.code.as_deref() != Some(TOKEN_EXPIRED) {
+            return Ok(answer);
+        }
+        let mut tokens = runi_model::lock(&self.tokens);
+        if tokens.session == used {
+            let (body, id) = (
+                json!({"oldSessionToken": used.as_str(), "requestType": "RENEW"}),
+                Uuid::new_v4().to_string(),
+            );
+            let renewal = Call {
+                kind: call.kind,
+                ..Call::new(
+                    &self.http,
+                    "/session/token-request",
+                    &[("requestId", &id)],
+                    Some(&body),
+                )?
+            };
+            let data = renewal
+                .send(&self.http, Some(tokens.master.as_str()))?
+                .data()?;
+            tokens.session = text(&data, "sessionToken").to_owned().into();
+            if let Some(master) = data.get("masterToken").and_then(Value::as_str) {
+                tokens.master = master.to_owned().into();
+            }
+        }
+        let new = tokens.session.clone();
+        drop(tokens);
+        call.send(&self.http, Some(new.as_str()))
+    }
+
+    /// Waits until the server has done the task. When `interrupt` is set, the server is told to stop, because a warehouse costs money.
+    pub(super) fn ask(
+        &self,
+        sql: &str,
+        task: Task,
+        interrupt: Option<&AtomicBool>,
+    ) -> io::Result<Answer> {
+        let id = Uuid::new_v4().to_string();
+        let Some(interrupt) = interrupt else {
+            return self.wait_for(sql, task, &id);
+        };
+        let id = id.as_str();
+        let answer = std::thread::scope(|scope| {
+            let (done, ended) = mpsc::channel::<()>();
+            std::thread::Builder::new().spawn_scoped(scope, move || {
+                while ended.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+                    // It is repeated, because it may arrive before the statement.
+                    if interrupt.load(Relaxed) {
+                        self.tell(
+                            "/queries/v1/abort-request",
+                            &[("requestId", &Uuid::new_v4().to_string())],
+                            &json!({"requestId": id}),
+                        );
+                    }
+                }
+            })?;
+            let answer = self.wait_for(sql, task, id);
+            drop(done);
+            answer
+        });
+        if interrupt.load(Relaxed) {
+            Err(ErrorKind::Interrupted.into())
+        } else {
+            answer
+        }
+    }
+
+    fn wait_for(&self, sql: &str, task: Task, id: &str) -> io::Result<Answer> {
+        let parameters = if let Task::RunSeveral(count) = task {
+            json!({"MULTI_STATEMENT_COUNT": count})
+        } else {
+            json!({})
+        };
+        let body = json!({
+            "sqlText": with_plain_backslashes(sql),
+            "asyncExec": false,
+            "describeOnly": matches!(task, Task::Compile),
+            "sequenceId": self.statements.fetch_add(1, Relaxed) + 1,
+            "parameters": parameters,
+        });
+        let accept = if matches!(task, Task::Put) {
+            JSON
+        } else {
+            RESULTS
+        };
+        let mut answer = self.call(&Call {
+            accept,
+            ..Call::new(
+                &self.http,
+                "/queries/v1/query-request",
+                &[("requestId", id)],
+                Some(&body),
+            )?
+        })?;
+        while answer
+            .code
+            .as_deref()
+            .is_some_and(|code| IN_PROGRESS.contains(&code))
+        {
+            std::thread::sleep(PAUSE);
+            answer = self.call(&Call {
+                accept,
+                ..Call::new(&self.http, text(&answer.data, "getResultUrl"), &[], None)?
+            })?;
+        }
+        Ok(answer)
+    }
+
+    /// Runs a statement, and returns the description of its result.
+    pub(super) fn run(&self, sql: &str) -> io::Result<Value> {
+        self.ask(sql, Task::Run, None)?.data()
+    }
+
+    /// Sends a request whose failure does no harm.
+    fn tell(&self, path: &str, settings: &[(&str, &str)], body: &Value) {
+        if let Err(error) = Call::new(&self.http, path, settings, Some(body)).and_then(|call| {
+            self.call(&Call {
+                kind: RequestKind::Cleanup,
+                ..call
+            })
+        }) {
+            tracing::debug!(%error, path, "the server ends the statement or the session later");
+        }
+    }
+}
+
+impl Drop for Client {
+    /// The end of the session removes its temporary tables, and undoes a transaction that has failed.
+    fn drop(&mut self) {
+        self.tell("/session", &[("delete", "true")], &json!({}));
+    }
+}
+
+impl Answer {
+    pub(super) fn is_missing(&self) -> bool {
+        self.code.as_deref() == Some(DOES_NOT_EXIST)
+    }
+
+    pub(super) fn mentions(&self, word: &str) -> bool {
+        self.message
+            .as_ref()
+            .is_some_and(|message| message.contains(word))
+    }
+
+    /// The result, or an error without the values that many messages of the server contain.
+    pub(super) fn data(self) -> io::Result<Value> {
+        if self.success {
+            return Ok(self.data);
+        }
+        let (code, state, id) = (
+            self.code.as_deref().unwrap_or_default(),
+            text(&self.data, "sqlState"),
+            text(&self.data, "queryId"),
+        );
+        let message = self
+            .message
+            .as_deref()
+            .unwrap_or_default()
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
+        let message = message.trim_end_matches('.');
+        let history = if id.is_empty() {
+            String::new()
+        } else {
+            format!(", which the query history explains under the ID {id}")
+        };
+        Err(match (code, state.get(..2).unwrap_or_default()) {
+            ("003001", _) => io::Error::new(
+                ErrorKind::PermissionDenied,
+                format!("{message}; grant it to the role of the connection"),
+            ),
+            ("000606", _) => io::Error::other(
+                "the session has no warehouse that its role may use; name one in the address: `?warehouse=NAME`",
+            ),
+            // The session has ended, or a statement was stopped.
+            _ if code.starts_with("390") || state.starts_with("57") => {
+                io::Error::other(format!("{message}; {LATER}"))
+            }
+            // The compiler sees no rows.
+            _ if state.starts_with("42") || state.starts_with("02") => refused(message),
+            (_, "22") if code.starts_with('1') => refused(format!(
+                "a value does not fit the type of its column (error {code}{history}); change that type, or cast the value"
+            )),
+            _ => io::Error::other(format!("Snowflake reports the error {code}{history}")),
+        })
+    }
+}
+
+/// Doubles each backslash in a text literal. Unlike in standard SQL, it would start an escape, and could end the literal.
+fn with_plain_backslashes(sql: &str) -> String {
+    let (mut plain, mut quote) = (String::with_capacity(sql.len()), None);
+    for c in sql.chars() {
+        match (quote, c) {
+            (None, '\'' | '"') => quote = Some(c),
+            (Some('\''), '\\') => plain.push(c),
+            (Some(open), _) if open == c => quote = None,
+            _ => {}
+        }
+        plain.push(c);
+    }
+    plain
+}

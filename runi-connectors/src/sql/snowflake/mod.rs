@@ -1,0 +1,404 @@
+//! Databases of Snowflake.
+//!
+//! The server does not notice when a client is killed, so an open transaction would keep its locks for hours. And even `create temporary table`
+//! would commit it. So a session only lets the server compile its changes, and sends all of them as one request to commit them.
+//!
+//! Until then it has no lock. Instead, each table has a version in [`VERSIONS`], and the transaction fails unless it is still the one that
+//! the session has seen before it read anything else.
+
+mod cells;
+mod client;
+mod http;
+mod login;
+mod result;
+mod types;
+mod upload;
+
+use super::session::{
+    Column, EachRow, LOAD, ROWS, Relation, Session, StagedColumn, StagedRows, number, texts,
+};
+use super::site::Address;
+use client::{Client, Task, text};
+use runi_io::LATER;
+use runi_model::ir::{SnowflakeUrl, TableName};
+use runi_model::sql::literal;
+use runi_model::sql::quote_name;
+use runi_model::types::DataType;
+use serde_json::Value;
+use std::io::{self, ErrorKind};
+use std::sync::atomic::AtomicBool;
+use zeroize::Zeroizing;
+
+const VERSIONS: &str = "runi_versions";
+
+/// The text that cannot become a number, and so ends a transaction that came too late.
+const OVERTAKEN: &str = "runi_overtaken";
+
+#[derive(Debug)]
+pub(super) struct Snowflake {
+    client: Client,
+    /// The versions of the tables that this session loads.
+    held: Vec<Held>,
+    /// The statements that wait for the commit.
+    changes: Vec<String>,
+    /// The schema with the temporary tables of the session, as in SQL.
+    home: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Held {
+    /// The table [`VERSIONS`] of its schema, as in SQL.
+    versions: String,
+    /// The condition for its row there.
+    row: String,
+    version: i64,
+}
+
+impl Held {
+    /// The statement that waits for other loads of the schema, and then counts this one or fails. No key is enforced, so two sessions may
+    /// both have added the row. The later one can have a lower version.
+    fn guard(&self) -> String {
+        let Self {
+            versions,
+            row,
+            version,
+        } = self;
+        let next = format!(
+            "case when version <= {version} then '{}' else '{OVERTAKEN}' || version end",
+            version.saturating_add(1)
+        );
+        format!("update {versions} set version = cast({next} as bigint) where {row}")
+    }
+}
+
+/// The name of a schema or a table in SQL. It means the same as without quotes.
+fn upper(name: &str) -> String {
+    quote_name(&name.to_ascii_uppercase())
+}
+
+impl Snowflake {
+    pub(super) fn open(url: &str, secret: Option<Zeroizing<Vec<u8>>>) -> io::Result<Self> {
+        let url = SnowflakeUrl::parse(url).ok_or(ErrorKind::InvalidInput)?;
+        Ok(Self {
+            client: Client::open(&url, secret)?,
+            held: Vec::new(),
+            changes: Vec::new(),
+            home: None,
+        })
+    }
+
+    fn read(&self, result: &Value, each: &mut EachRow<'_>) -> io::Result<()> {
+        let is_exact = |column: &Value| ["text", "fixed"].contains(&text(column, "type"));
+        if !result::is_arrow(result) && !result::items(result, "rowtype").iter().all(is_exact) {
+            return Err(io::Error::other(
+                "the server has sent rows as JSON instead of Arrow, and JSON would not keep all values",
+            ));
+        }
+        result::each_row(&self.client.http, result, each)
+    }
+
+    /// The keys of a kind, as rows with the name of a key and of one of its columns.
+    fn keys(&self, kind: &str, table: &TableName) -> io::Result<Vec<[String; 2]>> {
+        let result = match self
+            .client
+            .run(&format!("show {kind} keys in table {}", self.name(table)))
+        {
+            // It is a view.
+            Err(error) if error.kind() == ErrorKind::InvalidData => return Ok(Vec::new()),
+            result => result?,
+        };
+        let mut rows = result::named(
+            &self.client.http,
+            &result,
+            [
+                "schema_name",
+                "constraint_name",
+                "key_sequence",
+                "column_name",
+            ],
+        )?;
+        rows.retain(|[schema, ..]| schema.eq_ignore_ascii_case(&table.schema));
+        rows.sort_by_key(|[_, key, place, _]| (key.clone(), place.parse::<u32>().ok()));
+        Ok(rows
+            .into_iter()
+            .map(|[_, key, _, column]| [key, column])
+            .collect())
+    }
+}
+
+impl Session for Snowflake {
+    fn execute(&mut self, sql: &str) -> io::Result<()> {
+        self.client.ask(sql, Task::Compile, None)?.data()?;
+        self.changes.push(sql.to_owned());
+        Ok(())
+    }
+
+    fn query(&mut self, sql: &str, each: &mut EachRow<'_>) -> io::Result<()> {
+        self.read(&self.client.run(sql)?, each)
+    }
+
+    fn query_until(
+        &mut self,
+        sql: &str,
+        interrupt: &AtomicBool,
+        each: &mut EachRow<'_>,
+    ) -> io::Result<()> {
+        self.read(
+            &self.client.ask(sql, Task::Run, Some(interrupt))?.data()?,
+            each,
+        )
+    }
+
+    fn scratch(&mut self, sql: &str) -> io::Result<()> {
+        self.client.run(sql).map(drop)
+    }
+
+    fn define(&mut self, sql: &str) -> io::Result<()> {
+        self.scratch(sql)
+    }
+
+    fn commit(&mut self) -> io::Result<()> {
+        if self.changes.is_empty() {
+            return Ok(());
+        }
+        // All sessions take their locks in the same order.
+        self.held.sort();
+        let mut all = vec!["begin transaction".to_owned()];
+        all.extend(self.held.drain(..).map(|held| held.guard()));
+        all.append(&mut self.changes);
+        all.push("commit".to_owned());
+        // Emulators take only one statement at a time.
+        let (requests, task) = if self.client.http.is_local {
+            (all, Task::Run)
+        } else {
+            (vec![all.join(";\n")], Task::RunSeveral(all.len()))
+        };
+        for sql in requests {
+            let answer = self.client.ask(&sql, task, None)?;
+            if !answer.success {
+                if let Err(error) = self.scratch("rollback") {
+                    tracing::debug!(%error, "the end of the session undoes the transaction");
+                }
+                if answer.mentions(OVERTAKEN) {
+                    return Err(io::Error::other(format!(
+                        "another run has loaded the table in the meantime; {LATER}"
+                    )));
+                }
+                // The rows have passed all checks, so the cause is not theirs, and they must not be given up.
+                return answer
+                    .data()
+                    .map(drop)
+                    .map_err(|error| io::Error::other(error.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    fn hold(&mut self, address: &Address) -> io::Result<bool> {
+        let own = address.own(VERSIONS);
+        let (versions, target) = (self.name(&own), literal(&address.target()));
+        if self.describe(&own)?.is_none() {
+            self.create_schema(&own)?;
+            self.define(&format!("create table if not exists {versions} (target varchar not null, version bigint not null)"))?;
+        }
+        // It is needed each time, because `create schema` makes the new one the current one.
+        let go_home = format!(
+            "use schema {}",
+            self.home.get_or_insert_with(|| upper(&own.schema))
+        );
+        self.scratch(&go_home)?;
+        let row = format!("target = {target}");
+        let mut version = number(
+            self,
+            &format!("select max(version) from {versions} where {row}"),
+        )?;
+        if version.is_none() {
+            self.define(&format!("insert into {versions} select {target}, 0 where not exists (select 1 from {versions} where {row})"))?;
+            version = number(
+                self,
+                &format!("select max(version) from {versions} where {row}"),
+            )?;
+        }
+        let held = Held {
+            versions,
+            row,
+            version: version.unwrap_or(0),
+        };
+        self.client
+            .ask(&held.guard(), Task::Compile, None)?
+            .data()?;
+        self.held.push(held);
+        Ok(true)
+    }
+
+    fn is_held(&self) -> String {
+        let newer = |Held {
+                         versions,
+                         row,
+                         version,
+                     }: &Held| {
+            format!("not exists (select 1 from {versions} where {row} and version > {version})")
+        };
+        self.held.last().map_or_else(|| "true".to_owned(), newer)
+    }
+
+    /// Even `if not exists` needs the privilege to create schemas.
+    fn create_schema(&mut self, table: &TableName) -> io::Result<()> {
+        let found = result::named(
+            &self.client.http,
+            &self.client.run("show terse schemas")?,
+            ["name"],
+        )?;
+        if found
+            .iter()
+            .any(|[name]| *name == table.schema.to_ascii_uppercase())
+        {
+            return Ok(());
+        }
+        self.define(&format!(
+            "create schema if not exists {}",
+            upper(&table.schema)
+        ))
+    }
+
+    /// The rows of all loads wait until the commit.
+    fn rows(&self) -> String {
+        format!("{ROWS}_{}", self.held.len())
+    }
+
+    fn stage(&mut self, rows: &StagedRows<'_>, columns: &[StagedColumn<'_>]) -> io::Result<()> {
+        let (typed, lines) = (self.rows(), format!("runi_lines_{}", self.held.len()));
+        // Its stage needs no privilege, and it ends with the session.
+        self.scratch(&format!("create temporary table {lines} (v variant)"))?;
+        let sent = upload::rows(&self.client, &lines, rows, columns)?;
+        let run = |sql: String| {
+            self.client
+                .ask(&sql, Task::Run, Some(rows.interrupt))?
+                .data()
+        };
+        if sent > 0 {
+            run(format!(
+                "copy into {lines} from @%{lines} file_format = (type = json compression = gzip) on_error = abort_statement purge = true"
+            ))?;
+        }
+        let value = |(at, column): (usize, &StagedColumn<'_>)| {
+            format!(
+                "{} as {}",
+                types::converted(&format!("v:c{at}::varchar"), column),
+                column.name
+            )
+        };
+        let values: Vec<String> = columns.iter().enumerate().map(value).collect();
+        run(format!(
+            "create temporary table {typed} as select {} from {lines}",
+            values.join(", ")
+        ))?;
+        match number(self, &format!("select count(*) from {typed}"))?.unwrap_or(0) {
+            arrived if arrived == sent => Ok(()),
+            arrived => Err(io::Error::other(format!(
+                "the server has loaded {arrived} of {sent} rows; {LATER}"
+            ))),
+        }
+    }
+
+    /// The commit still needs the rows.
+    fn unstage(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn tables(&mut self) -> io::Result<Vec<TableName>> {
+        let found = texts(
+            self,
+            "select table_schema, table_name from information_schema.tables where table_schema <> 'INFORMATION_SCHEMA'",
+        )?;
+        // A scenario cannot name the others.
+        let found = found.into_iter().filter(|names: &[String; 2]| {
+            names.iter().all(|name| *name == name.to_ascii_uppercase())
+        });
+        Ok(found
+            .map(|[schema, name]| TableName {
+                schema: schema.to_ascii_lowercase(),
+                name: name.to_ascii_lowercase(),
+            })
+            .collect())
+    }
+
+    /// Unlike a query of `information_schema`, these statements need no warehouse.
+    fn describe(&mut self, table: &TableName) -> io::Result<Option<Relation>> {
+        let answer = self.client.ask(
+            &format!("describe table {}", self.name(table)),
+            Task::Run,
+            None,
+        )?;
+        if answer.is_missing() {
+            return Ok(None);
+        }
+        let columns = result::named(
+            &self.client.http,
+            &answer.data()?,
+            ["name", "type", "kind", "null?", "default"],
+        )?;
+        let mut relation = Relation {
+            columns: columns.into_iter().map(types::column).collect(),
+            keys_are_hints: true,
+            ..Relation::default()
+        };
+        if !table.name.starts_with("runi_") {
+            relation.primary_key = self
+                .keys("primary", table)?
+                .into_iter()
+                .map(|[_, name]| name)
+                .collect();
+            relation.add_unique(&self.keys("unique", table)?);
+        }
+        Ok(Some(relation))
+    }
+
+    fn name(&self, table: &TableName) -> String {
+        format!("{}.{}", upper(&table.schema), upper(&table.name))
+    }
+
+    fn column_type(&self, ty: &DataType) -> String {
+        types::of(ty)
+    }
+
+    fn selected(&self, column: &Column) -> io::Result<String> {
+        let name = if column.name == LOAD {
+            LOAD.to_owned()
+        } else {
+            quote_name(&column.name)
+        };
+        Ok(match column.ty.as_str() {
+            // The server would indent it.
+            types::JSON => format!("to_json(cast({name} as variant))"),
+            "vector" => format!("to_json(cast({name} as array))"),
+            "geography" | "geometry" => format!("st_aswkt({name})"),
+            "decfloat" => format!("to_varchar({name})"),
+            _ => name,
+        })
+    }
+
+    fn equal(&self, column: &Column, left: &str, right: &str) -> String {
+        if column.collation.is_empty() {
+            return format!("{left} = {right}");
+        }
+        format!("collate({left}, 'utf8') = collate(to_varchar({right}), 'utf8')")
+    }
+
+    fn fingerprint(&self, columns: &[&Column]) -> String {
+        let part = |column: &&Column| {
+            format!(
+                "coalesce(sha2(to_varchar({})), '')",
+                quote_name(&column.name)
+            )
+        };
+        format!(
+            "sha2({})",
+            columns
+                .iter()
+                .map(part)
+                .collect::<Vec<_>>()
+                .join(" || ',' || ")
+        )
+    }
+}

@@ -1,0 +1,246 @@
+//! Reads the rows of a result. The first ones are in the answer, and the others in chunks that lie in a store. Queries have theirs in Arrow,
+//! and other statements in JSON.
+
+use super::cells;
+use super::client::text;
+use super::http::{Http, MAX_BYTES, RequestKind, invalid_answer};
+use crate::sql::session::EachRow;
+use arrow::array::{Array, RecordBatch};
+use arrow::buffer::Buffer;
+use arrow::datatypes::{DataType, Field, FieldRef, Schema};
+use arrow::ipc::convert::fb_to_schema;
+use arrow::ipc::reader::read_record_batch;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use flate2::read::MultiGzDecoder;
+use serde_json::Value;
+use std::collections::{HashMap, VecDeque};
+use std::io::{self, Read};
+use std::sync::Arc;
+use ureq::http::Request;
+
+/// How many chunks are loaded at a time.
+const AHEAD: usize = 3;
+
+const GZIP: [u8; 2] = [0x1f, 0x8b];
+
+/// What precedes the length of each message in a stream of Arrow.
+const CONTINUATION: [u8; 4] = [0xff; 4];
+
+pub(super) fn items<'a>(object: &'a Value, key: &str) -> &'a [Value] {
+    object
+        .get(key)
+        .and_then(Value::as_array)
+        .map_or(&[], Vec::as_slice)
+}
+
+/// The rows of a small result, with the cells of these columns. Null is an empty text.
+pub(super) fn named<const N: usize>(
+    http: &Http,
+    result: &Value,
+    names: [&str; N],
+) -> io::Result<Vec<[String; N]>> {
+    let places = names.map(|name| {
+        items(result, "rowtype")
+            .iter()
+            .position(|column| text(column, "name").eq_ignore_ascii_case(name))
+    });
+    let mut rows = Vec::new();
+    each_row(http, result, &mut |cells| {
+        rows.push(places.map(|at| {
+            String::from_utf8_lossy(at.and_then(|at| *cells.get(at)?).unwrap_or_default())
+                .into_owned()
+        }));
+        Ok(())
+    })?;
+    Ok(rows)
+}
+
+pub(super) fn is_arrow(result: &Value) -> bool {
+    text(result, "queryResultFormat").eq_ignore_ascii_case("arrow")
+}
+
+pub(super) fn each_row(http: &Http, result: &Value, each: &mut EachRow<'_>) -> io::Result<()> {
+    let columns = items(result, "rowtype");
+    let mut rows = if is_arrow(result) {
+        of_arrow(
+            BASE64_STANDARD
+                .decode(text(result, "rowsetBase64"))
+                .map_err(|_| invalid_answer())?,
+            columns,
+            each,
+        )?
+    } else {
+        of_json(items(result, "rowset"), each)?
+    };
+    std::thread::scope(|scope| -> io::Result<()> {
+        let (mut chunks, mut loading) = (items(result, "chunks").iter(), VecDeque::new());
+        loop {
+            for chunk in chunks.by_ref().take(AHEAD - loading.len()) {
+                loading.push_back(
+                    std::thread::Builder::new()
+                        .spawn_scoped(scope, move || download(http, result, chunk))?,
+                );
+            }
+            let Some(next) = loading.pop_front() else {
+                return Ok(());
+            };
+            let bytes = unpacked(next.join().map_err(|_| invalid_answer())??)?;
+            rows += if is_arrow(result) {
+                of_arrow(bytes, columns, each)?
+            } else {
+                // A chunk has the rows without the brackets around them.
+                of_json(
+                    &serde_json::from_slice::<Vec<Value>>(&[&b"["[..], &bytes, b"]"].concat())
+                        .map_err(|_| invalid_answer())?,
+                    each,
+                )?
+            };
+        }
+    })?;
+    match result.get("total").and_then(Value::as_u64) {
+        Some(total) if total > rows as u64 => Err(io::Error::other(format!(
+            "the server has sent only {rows} of {total} rows"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The address is signed, so the store needs only the key of the chunk, and never the token of the session.
+fn download(http: &Http, result: &Value, chunk: &Value) -> io::Result<Vec<u8>> {
+    let url = http.address(text(chunk, "url"))?;
+    let headers = result
+        .get("chunkHeaders")
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten();
+    let mut headers: Vec<(&str, &str)> = headers
+        .filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)))
+        .collect();
+    let key = text(result, "qrmk");
+    if headers.is_empty() && !key.is_empty() {
+        headers = vec![
+            ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+            ("x-amz-server-side-encryption-customer-key", key),
+        ];
+    }
+    http.send(RequestKind::Transfer, |_| {
+        let request = headers
+            .iter()
+            .fold(Request::get(url.as_str()), |request, (name, value)| {
+                request.header(*name, *value)
+            });
+        request.body(&[][..]).map_err(|_| invalid_answer())
+    })
+}
+
+fn unpacked(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+    if !bytes.starts_with(&GZIP) {
+        return Ok(bytes);
+    }
+    let mut plain = Vec::new();
+    MultiGzDecoder::new(bytes.as_slice())
+        .take(MAX_BYTES)
+        .read_to_end(&mut plain)
+        .map_err(|_| invalid_answer())?;
+    Ok(plain)
+}
+
+/// Returns the number of rows.
+fn of_json(rows: &[Value], each: &mut EachRow<'_>) -> io::Result<usize> {
+    for row in rows {
+        let cells = row.as_array().ok_or_else(invalid_answer)?;
+        each(
+            &cells
+                .iter()
+                .map(|cell| cell.as_str().map(str::as_bytes))
+                .collect::<Vec<_>>(),
+        )?;
+    }
+    Ok(rows.len())
+}
+
+/// Returns the number of rows. `columns` are their descriptions.
+fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut EachRow<'_>) -> io::Result<usize> {
+    let mut rows = 0;
+    for batch in batches(&Buffer::from_vec(bytes)).ok_or_else(invalid_answer)? {
+        let converted = |(values, column)| {
+            cells::of(
+                values,
+                text(column, "type"),
+                column.get("scale").and_then(Value::as_i64).unwrap_or(0),
+            )
+        };
+        let texts: Option<Vec<_>> = batch.columns().iter().zip(columns).map(converted).collect();
+        let texts = texts
+            .filter(|texts| texts.len() == columns.len())
+            .ok_or_else(invalid_answer)?;
+        let mut cells = Vec::with_capacity(texts.len());
+        for row in 0..batch.num_rows() {
+            cells.clear();
+            cells.extend(
+                texts
+                    .iter()
+                    .map(|column| column.is_valid(row).then(|| column.value(row))),
+            );
+            each(&cells)?;
+        }
+        rows += batch.num_rows();
+    }
+    Ok(rows)
+}
+
+/// Reads a stream of Arrow. The usual reader would refuse a missing timestamp whose parts claim that they are never null.
+fn batches(stream: &Buffer) -> Option<Vec<RecordBatch>> {
+    let (mut at, mut schema, mut batches) = (0, None, Vec::new());
+    while at < stream.len() {
+        if stream.get(at..)?.starts_with(&CONTINUATION) {
+            at += CONTINUATION.len();
+        }
+        let (length, rest) = stream.get(at..)?.split_first_chunk()?;
+        let header = rest.get(..u32::from_le_bytes(*length) as usize)?;
+        at += length.len() + header.len();
+        if header.is_empty() {
+            continue;
+        }
+        let message = arrow::ipc::root_as_message(header).ok()?;
+        let size = usize::try_from(message.bodyLength())
+            .ok()
+            .filter(|size| *size <= stream.len() - at)?;
+        if let Some(found) = message.header_as_schema() {
+            schema = Some(Arc::new(Schema::new(
+                fb_to_schema(found)
+                    .fields()
+                    .iter()
+                    .map(nullable)
+                    .collect::<Vec<_>>(),
+            )));
+        } else {
+            let (body, batch) = (
+                stream.slice_with_length(at, size),
+                message.header_as_record_batch()?,
+            );
+            batches.push(
+                read_record_batch(
+                    &body,
+                    batch,
+                    schema.clone()?,
+                    &HashMap::new(),
+                    None,
+                    &message.version(),
+                )
+                .ok()?,
+            );
+        }
+        at += size;
+    }
+    Some(batches)
+}
+
+fn nullable(field: &FieldRef) -> Field {
+    let ty = match field.data_type() {
+        DataType::Struct(parts) => DataType::Struct(parts.iter().map(nullable).collect()),
+        other => other.clone(),
+    };
+    Field::new(field.name(), ty, true)
+}

@@ -1,0 +1,381 @@
+//! Runi's own tables in a database: the log of loads, the positions of sinks, and the notes of intervals.
+
+use super::session::{LOAD, Session, has_row, number, texts};
+use super::site::Address;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use runi_model::record::BatchRecord;
+use runi_model::sql::literal;
+use runi_model::types::DataType;
+use serde::{Deserialize, Serialize};
+use std::io;
+use uuid::Uuid;
+
+const LOADS: &str = "runi_loads";
+const INTERVALS: &str = "runi_intervals";
+const POSITIONS: &str = "runi_positions";
+
+/// The series in [`POSITIONS`] whose ID is the fingerprint of the key with which the keys of the rows are hashed.
+pub(super) const MASK_KEY: &str = "mask key";
+
+/// The series in [`POSITIONS`] whose ID is the result of [`State::inherited`].
+pub(super) const INHERITED: &str = "inherited";
+
+/// The series in [`POSITIONS`] that exists if Runi has left the table with rows.
+const HAS_ROWS: &str = "has rows";
+
+pub(super) fn exists(session: &mut dyn Session, address: &Address) -> io::Result<bool> {
+    Ok(session.describe(&address.own(POSITIONS))?.is_some())
+}
+
+/// Creates the tables, unless they exist. [`POSITIONS`] is the last one, so it tells that all of them do.
+pub(super) fn create(session: &mut dyn Session, address: &Address) -> io::Result<()> {
+    if exists(session, address)? {
+        return Ok(());
+    }
+    session.create_schema(&address.table)?;
+    let text = session.column_type(&DataType::String);
+    let key = session
+        .key_type(&DataType::String, 3)
+        .unwrap_or_else(|| text.clone());
+    let tables = [
+        (
+            LOADS,
+            format!(
+                "number bigint not null, id {text}, inputs {text}, scenario {text}, run {text}, row_count bigint not null, \
+                 loaded_at {text}, primary key (target, number)"
+            ),
+        ),
+        (
+            INTERVALS,
+            format!("note {key} not null, primary key (target, series, note)"),
+        ),
+        (
+            POSITIONS,
+            format!("id bigint not null, bytes {text}, primary key (target, series)"),
+        ),
+    ];
+    tables.into_iter().try_for_each(|(name, parts)| {
+        let parts = format!("target {key} not null, series {key} not null, {parts}");
+        session.define(&session.create_table(&session.name(&address.own(name)), &parts, None))
+    })
+}
+
+/// The name of the batches of a sink, or of the positions and notes at a table.
+pub(super) fn series(series: &str, part: &str) -> String {
+    blake3::hash(format!("{series}\0{part}").as_bytes())
+        .to_hex()
+        .to_string()
+}
+
+/// A position that a load stores.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Position {
+    series: String,
+    id: i64,
+    base64: String,
+}
+
+impl Position {
+    pub(super) fn new(series: String, id: i64, bytes: &[u8]) -> Self {
+        Self {
+            series,
+            id,
+            base64: BASE64_STANDARD.encode(bytes),
+        }
+    }
+}
+
+/// A row of the log.
+#[derive(Debug)]
+pub(super) struct Logged {
+    /// It grows with each load of any table.
+    pub(super) number: i64,
+    /// Without those that were erased.
+    pub(super) rows: i64,
+    pub(super) identity: Option<BatchRecord>,
+}
+
+/// Reads loads from the log. `from` is the rest of the `select` after that word.
+fn logged(session: &mut dyn Session, from: &str) -> io::Result<Vec<Logged>> {
+    let load = |[number, rows, inputs, scenario]: [String; 4]| Logged {
+        number: number.parse().unwrap_or_default(),
+        rows: rows.parse().unwrap_or_default(),
+        identity: (!inputs.is_empty()).then_some(BatchRecord { inputs, scenario }),
+    };
+    Ok(texts(
+        session,
+        &format!("select number, row_count, inputs, scenario from {from}"),
+    )?
+    .into_iter()
+    .map(load)
+    .collect())
+}
+
+/// What is stored about one table.
+pub(super) struct State {
+    /// As a literal.
+    target: String,
+    table: String,
+    loads: String,
+    intervals: String,
+    positions: String,
+}
+
+impl State {
+    pub(super) fn of(session: &dyn Session, address: &Address) -> Self {
+        let [loads, intervals, positions] =
+            [LOADS, INTERVALS, POSITIONS].map(|name| session.name(&address.own(name)));
+        Self {
+            target: literal(&address.target()),
+            table: session.name(&address.table),
+            loads,
+            intervals,
+            positions,
+        }
+    }
+
+    /// The rows of one of the tables that belong to a series.
+    fn rows(&self, table: &str, series: &str) -> String {
+        format!(
+            "{table} where target = {} and series = {}",
+            self.target,
+            literal(series)
+        )
+    }
+
+    /// Forgets an earlier table of this name. Its loads stay in the log, under a random name.
+    pub(super) fn forget(&self, session: &mut dyn Session) -> io::Result<()> {
+        let own = format!("where target = {} and {}", self.target, session.is_held());
+        // Its rows may be in a table with another name now, so the numbers of its loads must stay taken.
+        session.define(&format!(
+            "update {} set target = '{}' {own}",
+            self.loads,
+            Uuid::now_v7()
+        ))?;
+        [&self.intervals, &self.positions]
+            .into_iter()
+            .try_for_each(|table| session.define(&format!("delete from {table} {own}")))
+    }
+
+    /// Whether somebody else has removed all rows. In these systems, a table that was dropped and created again looks the same.
+    pub(super) fn was_emptied(&self, session: &mut dyn Session) -> io::Result<bool> {
+        Ok(self.position_id(session, HAS_ROWS)?.is_some() && !has_row(session, &self.table)?)
+    }
+
+    /// Stores what [`State::was_emptied`] needs. It follows each change of the table.
+    pub(super) fn note_rows(&self, session: &mut dyn Session) -> io::Result<()> {
+        let Self {
+            positions,
+            target,
+            table,
+            ..
+        } = self;
+        session.execute(&format!("delete from {}", self.rows(positions, HAS_ROWS)))?;
+        session.execute(&format!(
+            "insert into {positions} select {target}, {}, 1, '' from (select 1 as one from {table} limit 1) any_row",
+            literal(HAS_ROWS)
+        ))
+    }
+
+    /// The number of the last load, or 0.
+    pub(super) fn last_number(&self, session: &mut dyn Session) -> io::Result<i64> {
+        Ok(number(
+            session,
+            &format!(
+                "select max(number) from {} where target = {}",
+                self.loads, self.target
+            ),
+        )?
+        .unwrap_or(0))
+    }
+
+    /// The greatest number that a load of any table has, or 0.
+    pub(super) fn greatest_number(&self, session: &mut dyn Session) -> io::Result<i64> {
+        Ok(number(session, &format!("select max(number) from {}", self.loads))?.unwrap_or(0))
+    }
+
+    /// The greatest number of a load that the rows had before the first load under this name. The table must have the column [`LOAD`].
+    pub(super) fn inherited(&self, session: &mut dyn Session) -> io::Result<Option<i64>> {
+        if self.last_number(session)? == 0 {
+            return number(session, &format!("select max({LOAD}) from {}", self.table));
+        }
+        self.position_id(session, INHERITED)
+    }
+
+    pub(super) fn last_of(
+        &self,
+        session: &mut dyn Session,
+        series: &str,
+    ) -> io::Result<Option<Logged>> {
+        Ok(logged(
+            session,
+            &format!(
+                "{} order by number desc limit 1",
+                self.rows(&self.loads, series)
+            ),
+        )?
+        .pop())
+    }
+
+    /// The last load of a series from before the table was renamed or copied. A copy from another database can have its number by chance.
+    pub(super) fn last_inherited(
+        &self,
+        session: &mut dyn Session,
+        series: &str,
+    ) -> io::Result<Option<Logged>> {
+        let Some(inherited) = self.inherited(session)? else {
+            return Ok(None);
+        };
+        let of_series = format!("{} where series = {}", self.loads, literal(series));
+        let last = format!(
+            "select max(number) from {of_series} and number <= {inherited} group by target"
+        );
+        for load in logged(
+            session,
+            &format!("{of_series} and number in ({last}) order by number desc"),
+        )? {
+            if has_row(
+                session,
+                &format!("{} where {LOAD} = {}", self.table, load.number),
+            )? {
+                return Ok(Some(load));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether one of the loads after the number `after` has this ID.
+    pub(super) fn has_load(
+        &self,
+        session: &mut dyn Session,
+        id: &str,
+        after: i64,
+    ) -> io::Result<bool> {
+        has_row(
+            session,
+            &format!(
+                "{} where target = {} and number > {after} and id = {}",
+                self.loads,
+                self.target,
+                literal(id)
+            ),
+        )
+    }
+
+    pub(super) fn log(
+        &self,
+        session: &mut dyn Session,
+        series: &str,
+        id: &str,
+        run: &str,
+        load: &Logged,
+    ) -> io::Result<()> {
+        let (inputs, scenario) = load
+            .identity
+            .as_ref()
+            .map_or(("", ""), |identity| (&identity.inputs, &identity.scenario));
+        let now = chrono::DateTime::<chrono::Utc>::from(std::time::SystemTime::now())
+            .format("%Y-%m-%d %H:%M:%SZ")
+            .to_string();
+        let texts = [series, id, inputs, scenario, run, &now]
+            .map(literal)
+            .join(", ");
+        session.execute(&format!(
+            "insert into {} (target, series, id, inputs, scenario, run, loaded_at, number, row_count) values ({}, {texts}, {}, {})",
+            self.loads, self.target, load.number, load.rows
+        ))
+    }
+
+    /// Notes that a load has lost rows, so that a later run can still replace the others.
+    pub(super) fn erased(
+        &self,
+        session: &mut dyn Session,
+        load: i64,
+        rows: usize,
+    ) -> io::Result<()> {
+        session.execute(&format!(
+            "update {} set row_count = row_count - {rows} where target = {} and number = {load}",
+            self.loads, self.target
+        ))
+    }
+
+    pub(super) fn position_id(
+        &self,
+        session: &mut dyn Session,
+        series: &str,
+    ) -> io::Result<Option<i64>> {
+        number(
+            session,
+            &format!("select id from {}", self.rows(&self.positions, series)),
+        )
+    }
+
+    pub(super) fn position(
+        &self,
+        session: &mut dyn Session,
+        series: &str,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let found = texts(
+            session,
+            &format!("select bytes from {}", self.rows(&self.positions, series)),
+        )?;
+        found
+            .first()
+            .map(|[text]| BASE64_STANDARD.decode(text).map_err(io::Error::other))
+            .transpose()
+    }
+
+    pub(super) fn store(
+        &self,
+        session: &mut dyn Session,
+        Position { series, id, base64 }: &Position,
+    ) -> io::Result<()> {
+        session.execute(&format!(
+            "delete from {}",
+            self.rows(&self.positions, series)
+        ))?;
+        session.execute(&format!(
+            "insert into {} values ({}, {}, {id}, {})",
+            self.positions,
+            self.target,
+            literal(series),
+            literal(base64)
+        ))
+    }
+
+    pub(super) fn notes(&self, session: &mut dyn Session, series: &str) -> io::Result<Vec<String>> {
+        Ok(texts(
+            session,
+            &format!("select note from {}", self.rows(&self.intervals, series)),
+        )?
+        .into_iter()
+        .map(|[note]| note)
+        .collect())
+    }
+
+    pub(super) fn add_note(
+        &self,
+        session: &mut dyn Session,
+        series: &str,
+        note: &str,
+    ) -> io::Result<()> {
+        if has_row(
+            session,
+            &format!(
+                "{} and note = {}",
+                self.rows(&self.intervals, series),
+                literal(note)
+            ),
+        )? {
+            return Ok(());
+        }
+        session.execute(&format!(
+            "insert into {} values ({}, {}, {})",
+            self.intervals,
+            self.target,
+            literal(series),
+            literal(note)
+        ))
+    }
+}

@@ -1,0 +1,128 @@
+//! Converts staged rows to the parameters of statements, for systems that cannot read Parquet files.
+
+use super::session::StagedRows;
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, FieldRef, Float64Type, Int64Type};
+use arrow::error::ArrowError;
+use arrow::util::display::{ArrayFormatter, FormatOptions};
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use runi_io::json;
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// It is small, because a row may be large.
+const BATCH_ROWS: usize = 1024;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Value<'a> {
+    Null,
+    Integer(i64),
+    Float(f64),
+    Text(&'a str),
+    Bytes(&'a [u8]),
+}
+
+/// Calls `each` with the batches of a Parquet file.
+pub(super) fn each_batch(
+    path: &Path,
+    mut each: impl FnMut(RecordBatch) -> io::Result<()>,
+) -> io::Result<()> {
+    let builder =
+        ParquetRecordBatchReaderBuilder::try_new(File::open(path)?).map_err(io::Error::other)?;
+    let mut batches = builder
+        .with_batch_size(BATCH_ROWS)
+        .build()
+        .map_err(io::Error::other)?;
+    batches.try_for_each(|batch| each(batch.map_err(io::Error::other)?))
+}
+
+/// Calls `each` with the values of each row. Instants are texts in UTC, which end with `utc`.
+pub(super) fn each_row(
+    rows: &StagedRows<'_>,
+    utc: &str,
+    mut each: impl FnMut(&[Value<'_>]) -> io::Result<()>,
+) -> io::Result<()> {
+    each_batch(rows.path, |batch| {
+        if rows.interrupt.load(Relaxed) {
+            return Err(ErrorKind::Interrupted.into());
+        }
+        let columns = batch
+            .schema_ref()
+            .fields()
+            .iter()
+            .zip(batch.columns())
+            .map(|(field, column)| simple(field, column, utc));
+        let columns = columns
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(io::Error::other)?;
+        let mut values = Vec::with_capacity(columns.len());
+        (0..batch.num_rows()).try_for_each(|row| {
+            values.clear();
+            values.extend(columns.iter().map(|column| value(column, row)));
+            each(&values)
+        })
+    })
+}
+
+/// `column` is a result of [`simple`].
+fn value(column: &ArrayRef, row: usize) -> Value<'_> {
+    match column.data_type() {
+        _ if column.is_null(row) => Value::Null,
+        DataType::Int64 => Value::Integer(column.as_primitive::<Int64Type>().value(row)),
+        DataType::Float64 => Value::Float(column.as_primitive::<Float64Type>().value(row)),
+        DataType::Binary => Value::Bytes(column.as_binary::<i32>().value(row)),
+        _ => Value::Text(column.as_string::<i32>().value(row)),
+    }
+}
+
+/// The same values as integers, floats, bytes or texts.
+fn simple(field: &FieldRef, column: &ArrayRef, utc: &str) -> Result<ArrayRef, ArrowError> {
+    match column.data_type() {
+        DataType::UInt64 => Ok(Arc::new(shown(column, utc)?)),
+        ty if ty.is_integer() || *ty == DataType::Boolean => cast(column, &DataType::Int64),
+        ty if ty.is_floating() => cast(column, &DataType::Float64),
+        ty if ty.is_string() => cast(column, &DataType::Utf8),
+        DataType::Binary
+        | DataType::LargeBinary
+        | DataType::BinaryView
+        | DataType::FixedSizeBinary(_) => cast(column, &DataType::Binary),
+        ty if ty.is_nested() => cast(
+            &json::encode(&json::convert(column, json::restored(field).data_type())?.0)?,
+            &DataType::Utf8,
+        ),
+        _ => Ok(Arc::new(shown(column, utc)?)),
+    }
+}
+
+/// Numbers, dates and times as SQL writes them.
+fn shown(column: &dyn Array, utc: &str) -> Result<StringArray, ArrowError> {
+    let (plain, suffix) = match column.data_type() {
+        // A direct cast would return the local time.
+        DataType::Timestamp(unit, Some(_)) => (
+            Some(cast(
+                &cast(column, &DataType::Int64)?,
+                &DataType::Timestamp(*unit, None),
+            )?),
+            utc,
+        ),
+        _ => (None, ""),
+    };
+    let options = FormatOptions::new().with_timestamp_format(Some("%Y-%m-%d %H:%M:%S%.f"));
+    let texts = ArrayFormatter::try_new(plain.as_deref().unwrap_or(column), &options)?;
+    let text = |row: usize| {
+        column
+            .is_valid(row)
+            .then(|| texts.value(row).try_to_string().map(|text| text + suffix))
+            .transpose()
+    };
+    (0..column.len()).map(text).collect()
+}
+
+/// The text of the first number, date or time. An instant is in UTC.
+pub(super) fn first_text(column: &dyn Array) -> Option<String> {
+    shown(column, "").ok()?.iter().next()?.map(str::to_owned)
+}

@@ -1,0 +1,158 @@
+//! Stages the rows of a sink in a file of the workspace, from which a transaction copies them later.
+
+use super::Shared;
+use super::changes::Changes;
+use super::claim::Claim;
+use super::load::{Load, Table};
+use super::session::{Access, LOAD, has_row};
+use super::site::{Address, Site};
+use super::transaction::Transaction;
+use crate::common::staged;
+use arrow::datatypes::FieldRef;
+use runi_io::StorageError;
+use runi_io::sink::{Batch, Published, Sink, SinkSpec};
+use runi_io::types::from_arrow;
+use runi_model::ir::WriteMode;
+use runi_model::schema::Column;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+struct Stage {
+    shared: Arc<Shared>,
+    address: Address,
+    site: Site,
+    load: Load,
+    interrupt: Arc<AtomicBool>,
+    /// It has the changes of the load after they are prepared. They are undone when its last sink is dropped without a commit.
+    transaction: Option<Arc<Transaction>>,
+    claim: Arc<Claim>,
+}
+
+/// Claims a table, and checks that it can take the rows.
+pub(super) fn open(
+    spec: &SinkSpec<'_>,
+    shared: &Arc<Shared>,
+) -> Result<Box<dyn Sink<Load>>, StorageError> {
+    let address = Address::of(spec.location)?;
+    if matches!(spec.mode, WriteMode::History { .. }) {
+        return Err(StorageError::sink(
+            spec.name,
+            format!("`mode=history` is not available for {}", address.system),
+        ));
+    }
+    let column = |field: &FieldRef| match from_arrow(field.data_type()) {
+        Some(ty) if !field.name().eq_ignore_ascii_case(LOAD) => Ok(Column {
+            name: field.name().clone(),
+            ty,
+            nullable: field.is_nullable(),
+        }),
+        Some(_) => Err(StorageError::sink(
+            spec.name,
+            format!("the column `{LOAD}` belongs to Runi; give it another name"),
+        )),
+        None => Err(StorageError::sink(
+            spec.name,
+            format!(
+                "{} has no type for the column `{}`; cast it",
+                address.system,
+                field.name()
+            ),
+        )),
+    };
+    let columns = spec
+        .schema
+        .fields()
+        .iter()
+        .map(column)
+        .collect::<Result<_, _>>()?;
+    let changes = Changes {
+        columns,
+        mode: spec.mode.clone(),
+        key_is_unique: spec.key_is_unique,
+    };
+    let site = shared.writable(&address)?;
+    let claim = Claim::take(shared, &site, &address)?;
+    if let Some(site) = shared.existing(&address)? {
+        let mut session = shared.connect_until(&site, Access::Read, &spec.interrupt)?;
+        let name = session.name(&address.table);
+        if let Some(target) = session
+            .describe(&address.table)
+            .map_err(failed(spec.name, &address))?
+        {
+            changes
+                .spelled(address.system, Some(&target))
+                .check(&target)
+                .map_err(failed(spec.name, &address))?;
+            if let Err(error) = spec.check_new_columns(|name| {
+                target
+                    .columns
+                    .iter()
+                    .any(|column| column.name.eq_ignore_ascii_case(name))
+            }) && has_row(&mut *session, &name).map_err(failed(spec.name, &address))?
+            {
+                return Err(error);
+            }
+        }
+    }
+    let (writer, directory, file) = staged::create(spec, &shared.root)?;
+    let (shared, load, interrupt) = (
+        Arc::clone(shared),
+        Load::new(spec, changes, file),
+        Arc::clone(&spec.interrupt),
+    );
+    let shown = address.shown.clone();
+    let mut stage = Stage {
+        shared,
+        address,
+        site,
+        load,
+        interrupt,
+        transaction: None,
+        claim,
+    };
+    Ok(staged::sink(
+        writer,
+        directory,
+        shown,
+        move |written, batch| stage.prepare(written, batch),
+    ))
+}
+
+/// For `map_err`: what the table does not accept is an error of the sink, and everything else one of the environment.
+fn failed<'a>(sink: &'a str, address: &'a Address) -> impl FnOnce(io::Error) -> StorageError + 'a {
+    move |error| {
+        if error.kind() == ErrorKind::InvalidData {
+            StorageError::sink(sink, error.to_string())
+        } else {
+            address.failed("write")(error)
+        }
+    }
+}
+
+impl Stage {
+    fn prepare(&mut self, written: &Published, batch: &Batch) -> Result<Load, StorageError> {
+        let Stage {
+            shared,
+            address,
+            site,
+            load,
+            interrupt,
+            transaction,
+            claim,
+        } = self;
+        (load.rows, load.digest) = (written.rows, written.digest.clone());
+        claim.check().map_err(address.failed("write"))?;
+        let transaction = transaction.insert(Transaction::of(shared, site, &load.run, interrupt)?);
+        let prepared = transaction.change(load.id.clone(), |session| {
+            load.prepare(
+                &mut Table::hold(session, address)?,
+                batch,
+                &shared.root,
+                interrupt,
+            )
+        });
+        prepared.map_err(failed(&load.sink, address))?;
+        Ok(load.clone())
+    }
+}

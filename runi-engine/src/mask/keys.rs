@@ -1,0 +1,52 @@
+//! Resolves the keys that the masks of a pipeline need.
+
+use super::encrypt::EncryptionKey;
+use super::keyed::MaskKey;
+use super::plan::MaskKeys;
+use crate::error::EngineError;
+use runi_io::StorageError;
+use runi_io::secret::{SecretOrigin, SecretOrigins, find_key};
+use runi_model::ir::Pipeline;
+use std::path::Path;
+
+/// Finds the keys that the masks of a pipeline need.
+pub(crate) fn mask_keys(
+    pipeline: &Pipeline,
+    origins: &SecretOrigins,
+    root: &Path,
+) -> Result<MaskKeys, EngineError> {
+    let hashes = pipeline
+        .mask_key
+        .as_ref()
+        .map(|reference| find_key(reference, origins, root))
+        .transpose()?;
+    let encryption = pipeline.encryption_key.as_ref().map(|reference| {
+        if hashes.is_some() && hashes == find_key(reference, origins, root).ok() {
+            let message = "it is also the key for hashes, so whoever can compute these could decrypt; use another one".to_owned();
+            return Err(EngineError::Storage(StorageError::Secret { reference: reference.clone(), message }));
+        }
+        encryption_key(reference, origins, root)
+    });
+    Ok(MaskKeys {
+        encryption: encryption.transpose()?,
+        hashes: hashes.map(|key| MaskKey::new(&key)),
+    })
+}
+
+/// Finds the key for `encrypt` under `reference`.
+///
+/// # Errors
+/// When the key is not configured, does not exist, cannot be read or is shorter than 16 bytes.
+pub fn encryption_key(
+    reference: &str,
+    origins: &SecretOrigins,
+    root: &Path,
+) -> Result<EncryptionKey, EngineError> {
+    let secret = find_key(reference, origins, root)?;
+    let is_test = origins.get(reference) == Some(&SecretOrigin::Test);
+    Ok(if is_test {
+        EncryptionKey::for_tests(&secret)
+    } else {
+        EncryptionKey::new(&secret)
+    })
+}

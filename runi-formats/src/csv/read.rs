@@ -1,0 +1,149 @@
+//! Reads CSV and other delimited text.
+
+use super::records::CsvFormat;
+use crate::path_columns;
+use crate::text::{Framing, TextFile, TextReader, head, text_schema};
+use memchr::memchr;
+use runi_io::StorageError;
+use runi_io::source::drift::{self, ColumnMatch};
+use runi_io::source::{
+    DataFile, Drift, Names, OpenSource, ReadOptions, SourceSpec, contract_schema,
+};
+use runi_model::ir::Csv;
+
+/// Reads the header of each file and matches the columns by name.
+///
+/// # Errors
+/// When a header is invalid or has a duplicate column, or the contract does not allow the drift.
+pub(crate) fn open(
+    spec: &SourceSpec<'_>,
+    format: &Csv,
+    files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, StorageError> {
+    let Csv {
+        delimiter,
+        header,
+        quote,
+        nulls,
+        ..
+    } = format;
+    let framing = Framing::Quoted {
+        delimiter: *delimiter,
+        quote: *quote,
+    };
+    let several = files.len() > 1;
+    let mut names: Vec<String> = spec
+        .contract
+        .map(|c| c.fields.iter().map(|f| f.name.clone()).collect())
+        .unwrap_or_default();
+    let mut drifts: Vec<Drift> = Vec::new();
+    let mut opened = Vec::new();
+    for file in files {
+        let bad = |message: String| spec.bad_input(&file.name, message);
+        let head = head(spec, &file, framing, 1)?;
+        let first = head.records.first().map(|span| span.slice(&head.data));
+        if *header && first.is_some_and(|record| record.starts_with(b"{\"")) {
+            return Err(bad("contains JSON; read it with `type=json`".to_owned()));
+        }
+        if *header && first.is_some_and(|record| memchr(0, record).is_some()) {
+            return Err(bad("has a zero byte in its header, so it is not a text file; check which format it has".to_owned()));
+        }
+        if let (Some(reason), true) = (head.broken, *header) {
+            return Err(bad(format!("has a header that {reason}")));
+        }
+        if *header
+            && first.is_some_and(|record| {
+                memchr(b'\r', record).is_some() && memchr(*quote, record).is_none()
+            })
+        {
+            return Err(bad("has a carriage return in its header; if its lines end so, convert them with `tr '\\r' '\\n'`".to_owned()));
+        }
+        let format = CsvFormat::new(*delimiter, *quote, nulls);
+        let cells = first.map(|record| format.texts(record));
+        let in_file = || {
+            names
+                .iter()
+                .filter(|name| spec.location.shape.file_fields().all(|own| own != *name))
+                .cloned()
+                .collect()
+        };
+        let columns: Vec<String> = match (cells, *header) {
+            (None, _) => in_file(),
+            (Some(cells), true) => {
+                let cells: Option<Vec<String>> = cells
+                    .into_iter()
+                    .map(|cell| String::from_utf8(cell).ok())
+                    .collect();
+                cells.ok_or_else(|| bad(format!("has a header that {}", file.invalid_text())))?
+            }
+            (Some(_), false) if spec.contract.is_some() => in_file(),
+            (Some(cells), false) => (1..=cells.len()).map(|i| format!("column_{i}")).collect(),
+        };
+        if let Some(duplicate) = columns
+            .iter()
+            .map(String::as_str)
+            .collect::<Names>()
+            .duplicate()
+        {
+            // If the header is missing, this may be a value instead of a name.
+            let shown = spec.contract.is_none_or(|contract| {
+                contract.field(duplicate).is_some() || contract.sensitive_fields().is_empty()
+            });
+            return Err(bad(if shown {
+                format!("has the column `{duplicate}` twice")
+            } else {
+                "has a duplicate column name".to_owned()
+            }));
+        }
+        let in_path = path_columns::values(spec, &file, |name| {
+            columns.iter().any(|column| column == name)
+        });
+        let mut names_are_data = false;
+        let targets: Vec<Option<usize>> = match spec.contract {
+            Some(_) if first.is_none() && *header => {
+                drifts.push(Drift::NoHeader.in_file(several, &file.name));
+                (0..columns.len()).map(Some).collect()
+            }
+            Some(contract) => {
+                let matched = ColumnMatch::by_name(contract, &columns);
+                names_are_data = matched.names_are_data;
+                let targets = matched.read_fields(contract);
+                let drift = matched
+                    .drift
+                    .into_iter()
+                    .filter(|drift| path_columns::remains(drift, &in_path));
+                drifts.extend(drift.map(|drift| drift.in_file(several, &file.name)));
+                targets
+            }
+            None => {
+                if names.is_empty() {
+                    names.clone_from(&columns);
+                }
+                if names != columns {
+                    let (own, earlier) = (drift::shortened(&columns), drift::shortened(&names));
+                    return Err(bad(format!(
+                        "has the columns {own}, but an earlier file has {earlier}"
+                    )));
+                }
+                (0..columns.len()).map(Some).collect()
+            }
+        };
+        let has_one_column = columns.len() == 1;
+        if spec.needs(&in_path) {
+            let format = format.with_columns(columns, targets, names_are_data, names.len());
+            opened.push(TextFile {
+                file,
+                format,
+                has_header: *header,
+                has_one_column,
+                in_path,
+            });
+        }
+    }
+    let schema = spec
+        .contract
+        .map_or_else(|| text_schema(&names), contract_schema);
+    Ok(TextReader::new(spec.name, schema, opened, framing, options)
+        .into_source(drift::check(spec, drifts)?))
+}

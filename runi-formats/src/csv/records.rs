@@ -1,0 +1,211 @@
+//! Splits a CSV record into cells.
+
+use crate::text::{Marks, Refusal, Span, TextFormat};
+use memchr::{memchr, memchr_iter};
+use runi_io::cell::{Cell, Kind};
+use runi_io::rows::RawCell;
+
+/// Other readers take it for a line end.
+const RETURN: &str = "has a carriage return outside of quotes";
+
+/// The format and the columns of one CSV file.
+#[derive(Debug)]
+pub(crate) struct CsvFormat {
+    delimiter: u8,
+    quote: u8,
+    /// Whether an empty cell without quotes is null.
+    empty_is_null: bool,
+    /// The other texts that mean null if they are not quoted.
+    nulls: Vec<Vec<u8>>,
+    columns: Vec<String>,
+    /// The field of each column. `None` for unknown columns.
+    targets: Vec<Option<usize>>,
+    /// Whether the names of unknown columns may be data.
+    names_are_data: bool,
+    /// The number of fields in the schema.
+    width: usize,
+}
+
+impl CsvFormat {
+    /// The columns and the width are added later.
+    pub(crate) fn new(delimiter: u8, quote: u8, nulls: &[String]) -> Self {
+        Self {
+            delimiter,
+            quote,
+            empty_is_null: nulls.iter().any(String::is_empty),
+            nulls: nulls
+                .iter()
+                .filter(|null| !null.is_empty())
+                .map(|null| null.clone().into_bytes())
+                .collect(),
+            columns: Vec::new(),
+            targets: Vec::new(),
+            names_are_data: false,
+            width: 0,
+        }
+    }
+
+    pub(crate) fn with_columns(
+        self,
+        columns: Vec<String>,
+        targets: Vec<Option<usize>>,
+        names_are_data: bool,
+        width: usize,
+    ) -> Self {
+        Self {
+            columns,
+            targets,
+            names_are_data,
+            width,
+            ..self
+        }
+    }
+
+    /// The values of all cells, without quotes.
+    pub(crate) fn texts(&self, record: &[u8]) -> Vec<Vec<u8>> {
+        let mut texts = Vec::new();
+        self.quoted(record, 0, record.len(), |_, cell| {
+            texts.push(cell.value(record, self.quote).into_owned())
+        });
+        texts
+    }
+
+    #[inline]
+    fn bare(&self, data: &[u8], start: usize, end: usize) -> Cell {
+        let null = if start == end {
+            self.empty_is_null
+        } else {
+            !self.nulls.is_empty()
+                && self
+                    .nulls
+                    .iter()
+                    .any(|null| Some(null.as_slice()) == data.get(start..end))
+        };
+        if null {
+            Cell::NULL
+        } else {
+            Cell::new(Kind::Bare, start, end)
+        }
+    }
+
+    /// Splits a record that may contain quotes. Returns the number of cells.
+    ///
+    /// After a closing quote, the next byte is a delimiter: the framer has found all other records to be malformed.
+    fn quoted(
+        &self,
+        data: &[u8],
+        start: usize,
+        end: usize,
+        mut each: impl FnMut(usize, Cell),
+    ) -> usize {
+        let record = data.get(..end).unwrap_or(data);
+        let (mut at, mut column) = (start, 0);
+        loop {
+            let cell_end = if record.get(at) == Some(&self.quote) {
+                let (close, doubled) = self.closing(record, at + 1);
+                let cell_end = (close + 1).min(end);
+                each(
+                    column,
+                    if doubled {
+                        Cell::new(Kind::Doubled, at, cell_end)
+                    } else {
+                        Cell::new(Kind::Quoted, at + 1, close)
+                    },
+                );
+                cell_end
+            } else {
+                let cell_end = memchr(self.delimiter, record.get(at..).unwrap_or_default())
+                    .map_or(end, |hit| at + hit);
+                each(column, self.bare(data, at, cell_end));
+                cell_end
+            };
+            column += 1;
+            if cell_end >= end {
+                return column;
+            }
+            at = cell_end + 1;
+        }
+    }
+
+    /// The position of the closing quote, and whether there are doubled quotes before it.
+    fn closing(&self, record: &[u8], from: usize) -> (usize, bool) {
+        let (mut at, mut doubled) = (from, false);
+        while let Some(hit) = memchr(self.quote, record.get(at..).unwrap_or_default()) {
+            let hit = at + hit;
+            if record.get(hit + 1) != Some(&self.quote) {
+                return (hit, doubled);
+            }
+            doubled = true;
+            at = hit + 2;
+        }
+        (record.len(), doubled)
+    }
+}
+
+impl TextFormat for CsvFormat {
+    fn split(
+        &self,
+        data: &[u8],
+        span: Span,
+        marks: Marks,
+        cells: &mut Vec<Cell>,
+    ) -> Result<(), Refusal> {
+        let base = cells.len();
+        cells.resize(base + self.width, Cell::NULL);
+        let row = cells.get_mut(base..).unwrap_or_default();
+        let (start, end) = (span.start as usize, span.end as usize);
+        let has_return = marks.returns && memchr(b'\r', span.slice(data)).is_some();
+        let mut bare_return = false;
+        let mut put = |column: usize, cell: Cell| {
+            bare_return |= has_return
+                && cell.kind() == Kind::Bare
+                && memchr(b'\r', cell.bytes(data)).is_some();
+            if let Some(Some(target)) = self.targets.get(column)
+                && let Some(slot) = row.get_mut(*target)
+            {
+                *slot = cell;
+            }
+        };
+        let found = if marks.quotes && memchr(self.quote, span.slice(data)).is_some() {
+            self.quoted(data, start, end, put)
+        } else {
+            let (mut at, mut column) = (start, 0);
+            for hit in memchr_iter(self.delimiter, span.slice(data)) {
+                put(column, self.bare(data, at, start + hit));
+                at = start + hit + 1;
+                column += 1;
+            }
+            put(column, self.bare(data, at, end));
+            column + 1
+        };
+        if bare_return {
+            return Err(RETURN.to_owned().into());
+        }
+        if found == self.columns.len() {
+            return Ok(());
+        }
+        let cells = if found == 1 { "cell" } else { "cells" };
+        Err(format!("has {found} {cells}, expected {}", self.columns.len()).into())
+    }
+
+    fn names_are_data(&self) -> bool {
+        self.names_are_data
+    }
+
+    fn quote(&self) -> u8 {
+        self.quote
+    }
+
+    fn raw(&self, record: &[u8]) -> Vec<RawCell> {
+        let mut cells = Vec::with_capacity(self.columns.len());
+        self.quoted(record, 0, record.len(), |column, cell| {
+            let text = cell.text(record, self.quote);
+            cells.push(RawCell {
+                column: self.columns.get(column).cloned().unwrap_or_default(),
+                text,
+                json: false,
+            });
+        });
+        cells
+    }
+}

@@ -1,0 +1,97 @@
+//! The interface of the output formats.
+
+pub(crate) mod block;
+pub(crate) mod cell_text;
+pub mod columns;
+mod offsets;
+pub(crate) mod output;
+
+pub use offsets::for_text;
+pub use output::{Encoded, Output};
+
+use arrow::array::ArrayRef;
+use arrow::error::ArrowError;
+use parquet::errors::ParquetError;
+use runi_io::StorageError;
+use std::error::Error;
+use std::io;
+use std::path::Path;
+
+/// Writes columns to one file.
+pub trait Encoder: Send {
+    /// Whether [`Encoder::write`] accepts views for text and binary columns.
+    fn accepts_views(&self) -> bool {
+        false
+    }
+
+    /// The columns have the types of the fields.
+    fn write(&mut self, columns: Vec<ArrayRef>, rows: usize) -> Result<(), EncodeError>;
+
+    /// Completes the file and syncs it to the disk.
+    fn finish(self: Box<Self>) -> Result<Encoded, EncodeError>;
+}
+
+/// An encoding error. [`EncodeError::at`] adds the name and the path of the sink.
+#[derive(Debug)]
+pub enum EncodeError {
+    Io(io::Error),
+    /// The format does not support the rows.
+    Unsupported(String),
+    /// The encoding does not have a character of this column.
+    NotEncodable(String),
+    Plugin(Box<runi_plugin::PluginError>),
+}
+
+impl EncodeError {
+    pub fn at(self, sink: &str, path: &Path) -> StorageError {
+        match self {
+            Self::Io(source) => StorageError::Io {
+                action: "write",
+                path: path.to_owned(),
+                source,
+            },
+            Self::NotEncodable(column) => StorageError::NotEncodable {
+                sink: sink.to_owned(),
+                column,
+            },
+            Self::Plugin(error) => StorageError::Plugin {
+                reading: None,
+                error,
+            },
+            Self::Unsupported(message) => StorageError::sink(sink, message),
+        }
+    }
+
+    /// Libraries box the errors of the operating system. Unbox them, so that a full disk is reported as an I/O error.
+    fn from_source(source: Box<dyn Error + Send + Sync>) -> Self {
+        match source.downcast::<io::Error>() {
+            Ok(error) => Self::Io(*error),
+            Err(other) => Self::Unsupported(other.to_string()),
+        }
+    }
+}
+
+impl From<io::Error> for EncodeError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl From<ArrowError> for EncodeError {
+    fn from(error: ArrowError) -> Self {
+        match error {
+            ArrowError::IoError(_, source) => Self::Io(source),
+            ArrowError::ExternalError(source) => Self::from_source(source),
+            other => Self::Unsupported(other.to_string()),
+        }
+    }
+}
+
+impl From<ParquetError> for EncodeError {
+    fn from(error: ParquetError) -> Self {
+        match error {
+            ParquetError::External(source) => Self::from_source(source),
+            other => Self::Unsupported(other.to_string()),
+        }
+    }
+}

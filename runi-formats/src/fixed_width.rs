@@ -1,0 +1,201 @@
+//! Reads text whose cells have fixed positions.
+
+use crate::path_columns;
+use crate::text::{Framing, Marks, Refusal, Span, TextFile, TextFormat, TextReader, head};
+use runi_io::StorageError;
+use runi_io::cell::{Cell, Kind};
+use runi_io::rows::RawCell;
+use runi_io::source::drift::{self, ColumnMatch};
+use runi_io::source::{DataFile, Drift, OpenSource, ReadOptions, SourceSpec, contract_schema};
+use runi_model::ir::FixedWidth;
+use std::sync::Arc;
+
+pub(crate) fn open(
+    spec: &SourceSpec<'_>,
+    format: &FixedWidth,
+    files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, StorageError> {
+    let contract = spec.contract.ok_or_else(|| {
+        spec.bad_input(
+            &spec.location.path,
+            "has fixed widths, so it needs a contract",
+        )
+    })?;
+    let mut fields = contract
+        .fields
+        .iter()
+        .map(|field| &field.name)
+        .filter(|name| spec.location.shape.file_fields().all(|own| own != *name));
+    let names: Vec<String> = format
+        .columns
+        .iter()
+        .map(|column| {
+            column
+                .name
+                .as_ref()
+                .or_else(|| fields.next())
+                .cloned()
+                .unwrap_or_default()
+        })
+        .collect();
+    let (schema, matched) = (
+        contract_schema(contract),
+        ColumnMatch::by_name(contract, &names),
+    );
+    let columns = Arc::new(Columns {
+        format: format.clone(),
+        names,
+        targets: matched.fields,
+        width: schema.fields().len(),
+    });
+    let (several, mut drifts, mut opened) = (files.len() > 1, Vec::new(), Vec::new());
+    for file in files {
+        head(spec, &file, Framing::Lines, 1)?;
+        let in_path = path_columns::values(spec, &file, |name| {
+            columns.names.iter().any(|column| column == name)
+        });
+        // The source states the order of the columns, and not the file.
+        let is_drift = |drift: &&Drift| {
+            !matches!(drift, Drift::Reordered { .. }) && path_columns::remains(drift, &in_path)
+        };
+        drifts.extend(
+            matched
+                .drift
+                .iter()
+                .filter(is_drift)
+                .map(|drift| drift.clone().in_file(several, &file.name)),
+        );
+        if spec.needs(&in_path) {
+            opened.push(TextFile {
+                file,
+                format: Arc::clone(&columns),
+                has_header: false,
+                has_one_column: false,
+                in_path,
+            });
+        }
+    }
+    Ok(
+        TextReader::new(spec.name, schema, opened, Framing::Lines, options)
+            .into_source(drift::check(spec, drifts)?),
+    )
+}
+
+#[derive(Debug)]
+struct Columns {
+    format: FixedWidth,
+    names: Vec<String>,
+    /// The field of each column.
+    targets: Vec<Option<usize>>,
+    /// The number of fields in the schema.
+    width: usize,
+}
+
+impl Columns {
+    /// Calls `each` with the cell of each column, without its padding. The line starts at `base` of its piece.
+    fn cells(
+        &self,
+        line: &[u8],
+        base: usize,
+        mut each: impl FnMut(usize, Cell),
+    ) -> Result<(), String> {
+        let starts: Option<Vec<usize>> = (!line.is_ascii()).then(|| {
+            line.iter()
+                .enumerate()
+                .filter(|(_, byte)| **byte & 0xC0 != 0x80)
+                .map(|(at, _)| at)
+                .collect()
+        });
+        let length = starts.as_ref().map_or(line.len(), Vec::len);
+        let offset = |character: u32| match &starts {
+            Some(starts) => starts
+                .get(character as usize)
+                .copied()
+                .unwrap_or(line.len()),
+            None => line.len().min(character as usize),
+        };
+        for (at, column) in self.format.columns.iter().enumerate() {
+            let padded = line
+                .get(offset(column.start)..offset(column.end))
+                .unwrap_or_default();
+            let (text, indent) = (
+                padded.trim_ascii(),
+                padded.len() - padded.trim_ascii_start().len(),
+            );
+            // Editors remove the spaces at the end of a line. But a value that is aligned to the right has lost characters.
+            if length < column.end as usize && indent > 0 && !text.is_empty() {
+                return Err(format!(
+                    "has {length} characters, and ends in the middle of a cell"
+                ));
+            }
+            let start = base + offset(column.start) + indent;
+            let is_null = self.format.nulls.iter().any(|null| null.as_bytes() == text);
+            each(
+                at,
+                if is_null {
+                    Cell::NULL
+                } else {
+                    Cell::new(Kind::Bare, start, start + text.len())
+                },
+            );
+        }
+        match self
+            .format
+            .columns
+            .last()
+            .filter(|last| last.name.is_none())
+        {
+            Some(last)
+                if !line
+                    .get(offset(last.end)..)
+                    .unwrap_or_default()
+                    .trim_ascii()
+                    .is_empty() =>
+            {
+                Err(format!("has {length} characters, expected {}", last.end))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl TextFormat for Arc<Columns> {
+    fn split(
+        &self,
+        data: &[u8],
+        span: Span,
+        _: Marks,
+        cells: &mut Vec<Cell>,
+    ) -> Result<(), Refusal> {
+        let base = cells.len();
+        cells.resize(base + self.width, Cell::NULL);
+        Ok(
+            self.cells(span.slice(data), span.start as usize, |column, cell| {
+                if let Some(slot) = self
+                    .targets
+                    .get(column)
+                    .copied()
+                    .flatten()
+                    .and_then(|field| cells.get_mut(base + field))
+                {
+                    *slot = cell;
+                }
+            })?,
+        )
+    }
+
+    fn raw(&self, record: &[u8]) -> Vec<RawCell> {
+        let mut cells = Vec::new();
+        // This cannot fail, because its batch has already split the record.
+        let _ = self.cells(record, 0, |column, cell| {
+            let text = cell.text(record, b'"');
+            cells.push(RawCell {
+                column: self.names.get(column).cloned().unwrap_or_default(),
+                text,
+                json: false,
+            });
+        });
+        cells
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds keys that are not in the contract, in every record of a file.
+//!
+//! The first records of a file determine its drift before the run. This finds the keys that occur later.
+
+use crate::text::Refusal;
+use runi_io::redaction::HIDDEN;
+use runi_io::source::Drift;
+use runi_io::source::drift::MAX_NAMED;
+use runi_model::contract::{Contract, OnFail};
+use runi_model::ir::METADATA;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// The unknown keys of one file.
+#[derive(Debug)]
+pub(crate) struct ExtraKeys {
+    contract: String,
+    is_allowed: bool,
+    /// Whether the names may be sensitive values.
+    hides_names: bool,
+    found: Mutex<BTreeSet<String>>,
+    /// Whether no more names are stored. Some data sets use values as keys, so there can be any number of them.
+    is_full: AtomicBool,
+}
+
+impl ExtraKeys {
+    pub(crate) fn new(contract: &Contract) -> Self {
+        Self {
+            contract: contract.name.clone(),
+            is_allowed: contract.drift.extra != OnFail::Fail,
+            hides_names: !contract.sensitive_fields().is_empty(),
+            found: Mutex::default(),
+            is_full: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether unknown names may be sensitive values.
+    pub(crate) fn hides_names(&self) -> bool {
+        self.hides_names
+    }
+
+    /// Stores the unknown keys of a record.
+    ///
+    /// # Errors
+    /// When the contract does not allow them.
+    pub(crate) fn report<'k>(
+        &self,
+        keys: impl Iterator<Item = Cow<'k, [u8]>>,
+    ) -> Result<(), Refusal> {
+        let mut keys = keys
+            .filter(|key| !METADATA.iter().any(|name| name.as_bytes() == &**key))
+            .peekable();
+        if keys.peek().is_none() {
+            return Ok(());
+        }
+        let shown = |key: Cow<'_, [u8]>| match self.hides_names {
+            true => HIDDEN.to_owned(),
+            false => String::from_utf8_lossy(&key).into_owned(),
+        };
+        if !self.is_allowed {
+            let column = keys.next().map(shown).unwrap_or_default();
+            return Err(Refusal::Drift {
+                contract: self.contract.clone(),
+                drift: Drift::Extra { column },
+            });
+        }
+        if !self.is_full.load(Relaxed) {
+            let mut found = runi_model::lock(&self.found);
+            found.extend(keys.take(MAX_NAMED).map(shown));
+            self.is_full
+                .store(self.hides_names || found.len() >= MAX_NAMED, Relaxed);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn drift(&self) -> Vec<Drift> {
+        runi_model::lock(&self.found)
+            .iter()
+            .take(MAX_NAMED)
+            .map(|column| Drift::Extra {
+                column: column.clone(),
+            })
+            .collect()
+    }
+}

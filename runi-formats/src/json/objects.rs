@@ -1,0 +1,44 @@
+//! JSON objects that are not lines of a file, such as the messages of a topic.
+
+use super::extra::ExtraKeys;
+use super::read::{differences, infer, keys_of, sample};
+use super::records::JsonFormat;
+use crate::text::{Head, TextFormat};
+use arrow::datatypes::{DataType, SchemaRef};
+use runi_io::StorageError;
+use runi_io::source::{Drift, SourceSpec, contract_schema, drift};
+use std::sync::Arc;
+
+type Opened = (SchemaRef, Arc<dyn TextFormat>, Vec<Drift>);
+
+/// The schema, the format and the drift of objects that start with `head`. The fields in `elsewhere` do not come from the objects.
+///
+/// # Errors
+/// When the contract does not allow the drift.
+pub fn open(
+    spec: &SourceSpec<'_>,
+    head: &Head,
+    elsewhere: &[&str],
+) -> Result<Opened, StorageError> {
+    let mut seen = sample(head);
+    elsewhere
+        .iter()
+        .for_each(|name| seen.add(name, DataType::Null));
+    let (schema, mut keys) = spec.contract.map_or_else(
+        || infer(&seen),
+        |contract| (contract_schema(contract), keys_of(contract)),
+    );
+    let drift = drift::check(
+        spec,
+        spec.contract
+            .map(|contract| differences(contract, &keys, &seen))
+            .unwrap_or_default(),
+    )?;
+    keys.ignore_others(&seen.keys);
+    let format = JsonFormat::new(
+        Arc::new(keys),
+        schema.fields().len(),
+        spec.contract.map(ExtraKeys::new),
+    );
+    Ok((schema, Arc::new(format), drift))
+}

@@ -1,0 +1,55 @@
+//! Selects the reader for the format of a source.
+
+use crate::sheet;
+use runi_io::StorageError;
+use runi_io::source::{DataFile, OpenSource, ReadOptions, SourceSpec};
+use runi_model::ir::Format;
+
+/// Opens files in the format of the source: reads their start and compares their columns with the contract. With `since=last`, it leaves
+/// out the files that an earlier run has read.
+///
+/// # Errors
+/// When there are no files, a file has another format, or the contract does not allow its drift.
+pub fn open_files(
+    spec: &SourceSpec<'_>,
+    files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, StorageError> {
+    if files.is_empty() {
+        return Err(StorageError::NoInput {
+            source_name: spec.name.to_owned(),
+            pattern: spec.location.path.clone(),
+            nearest: None,
+        });
+    }
+    let files = match spec.read_before {
+        Some(before) => before.new_files(spec.name, files)?,
+        None => files,
+    };
+    if let Some(contract) = spec.contract.filter(|_| files.is_empty()) {
+        return Ok(OpenSource::empty(contract));
+    }
+    let files = if spec.location.is_shaped() {
+        files
+            .into_iter()
+            .map(|file| file.with_shape(spec))
+            .collect()
+    } else {
+        files
+    };
+    match &spec.location.format {
+        Format::FixedWidth(format) => crate::fixed_width::open(spec, format, files, options),
+        Format::Spreadsheet(format) => sheet::open(spec, format, files, options),
+        Format::Csv(format) => crate::csv::read::open(spec, format, files, options),
+        Format::Json { .. } => crate::json::read::open(spec, files, options),
+        Format::Parquet { .. } => crate::parquet::read::open(spec, files, options),
+        Format::Arrow => crate::ipc::read::open(spec, files, options),
+        Format::Plugin(used) => crate::plugin::read::open_files(spec, used, files, options),
+        Format::Delta | Format::Postgres { .. } | Format::Database { .. } | Format::Kafka(_) => {
+            Err(StorageError::Engine {
+                context: format!("cannot open source `{}`", spec.name),
+                message: "a table is not a file".to_owned(),
+            })
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Columns that are only in the path of a file, such as `day` in `sales/day=2026-01-05/part-0.parquet`.
+
+use crate::convert::{Cells, ParsedColumn};
+use arrow::array::{ArrayRef, UInt32Array};
+use arrow::buffer::{BooleanBuffer, Buffer};
+use arrow::compute::take;
+use arrow::datatypes::{DataType, FieldRef, Schema};
+use runi_io::cell::{Cell, Kind};
+use runi_io::source::{DataFile, Drift, SourceSpec};
+use runi_io::{StorageError, hive};
+use std::collections::HashMap;
+
+/// The value of each column, as text.
+pub(crate) type PathValues = HashMap<String, Option<String>>;
+
+/// The fields of the contract that are in the path of a file, or are its name or time. `has` tells which ones the file itself has,
+/// because these take precedence.
+pub(crate) fn values(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    has: impl Fn(&str) -> bool,
+) -> PathValues {
+    let is_field = |name: &str| {
+        spec.contract
+            .is_some_and(|contract| contract.field(name).is_some())
+    };
+    hive::values(&file.name)
+        .chain(crate::shapes::file_values(&spec.location.shape, file))
+        .filter(|(name, _)| is_field(name) && !has(name))
+        .collect()
+}
+
+/// Whether drift remains although the path has these values.
+pub(crate) fn remains(drift: &Drift, values: &PathValues) -> bool {
+    !matches!(drift, Drift::Missing { field, .. } if values.contains_key(field))
+}
+
+/// The columns of the file and those of its path. These have their types and their places from `wanted`, so they cause no drift.
+pub(crate) fn with_values(file: &Schema, values: &PathValues, wanted: &Schema) -> Schema {
+    let mut all: Vec<FieldRef> = file.fields().to_vec();
+    for (place, field) in wanted
+        .fields()
+        .iter()
+        .enumerate()
+        .filter(|(_, field)| values.contains_key(field.name()))
+    {
+        let is_later = |column: &FieldRef| {
+            wanted
+                .fields()
+                .find(column.name())
+                .is_some_and(|(other, _)| other > place)
+        };
+        all.insert(
+            all.iter().position(is_later).unwrap_or(all.len()),
+            FieldRef::clone(field),
+        );
+    }
+    Schema::new(all)
+}
+
+/// A column that has the same value in all rows of a file.
+#[derive(Debug)]
+pub(crate) struct Constant {
+    value: ArrayRef,
+    /// Whether the text could not be converted.
+    has_failed: bool,
+}
+
+impl Constant {
+    /// # Errors
+    /// When no text can be converted to this type.
+    pub(crate) fn new(ty: &DataType, text: Option<&str>) -> Result<Self, StorageError> {
+        let data = Buffer::from(text.unwrap_or_default().as_bytes());
+        let cell = text.map_or(Cell::NULL, |text| Cell::new(Kind::Bare, 0, text.len()));
+        let built = crate::convert::build(
+            ty,
+            &Cells {
+                data: &data,
+                cells: &[cell],
+                width: 1,
+                column: 0,
+                rows: 1,
+                quote: b'"',
+            },
+        )?;
+        Ok(Self {
+            value: built.array,
+            has_failed: built.failures.is_some(),
+        })
+    }
+
+    /// The column for a batch, and the rows whose value could not be converted.
+    pub(crate) fn repeat(&self, rows: usize) -> Result<ParsedColumn, StorageError> {
+        let array = take(&self.value, &UInt32Array::from(vec![0; rows]), None);
+        let array = array.map_err(StorageError::engine(
+            "cannot repeat the value of a partition",
+        ))?;
+        Ok(ParsedColumn {
+            array,
+            failures: self.has_failed.then(|| BooleanBuffer::new_set(rows)),
+        })
+    }
+}

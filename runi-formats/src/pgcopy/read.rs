@@ -1,0 +1,207 @@
+//! Reads rows in the binary format of PostgreSQL's `copy`: the number of values, and the length and the bytes of each.
+//!
+//! Most values are texts, as in a CSV file. Those of some types are not, because this is faster for both sides ([`Encoding`]).
+
+use super::value::Encoding;
+use crate::path_columns::PathValues;
+use crate::text::{Framing, Marks, Refusal, Span, TextFile, TextFormat, TextReader, text_schema};
+use arrow::datatypes::{DataType, SchemaRef};
+use runi_io::StorageError;
+use runi_io::cell::{Cell, Kind};
+use runi_io::rows::RawCell;
+use runi_io::source::drift::{self, ColumnMatch};
+use runi_io::source::{DataFile, Drift, OpenSource, ReadOptions, SourceSpec, contract_schema};
+use std::ops::Range;
+
+/// The columns of a table, compared with the contract.
+pub struct Columns {
+    names: Vec<String>,
+    schema: SchemaRef,
+    /// The field of each column. `None` if nobody needs it.
+    targets: Vec<Option<usize>>,
+    drift: Vec<Drift>,
+    names_are_data: bool,
+    /// Whether the database keeps all keys of the contract unique.
+    pub has_unique_keys: bool,
+}
+
+impl Columns {
+    /// # Errors
+    /// When the contract does not allow the drift.
+    pub fn new(spec: &SourceSpec<'_>, names: Vec<String>) -> Result<Self, StorageError> {
+        let Some(contract) = spec.contract else {
+            let (schema, targets) = (text_schema(&names), (0..names.len()).map(Some).collect());
+            return Ok(Self {
+                names,
+                schema,
+                targets,
+                drift: Vec::new(),
+                names_are_data: false,
+                has_unique_keys: false,
+            });
+        };
+        let matched = ColumnMatch::by_name(contract, &names);
+        Ok(Self {
+            names,
+            schema: contract_schema(contract),
+            targets: matched.read_fields(contract),
+            drift: drift::check(spec, matched.drift)?,
+            names_are_data: matched.names_are_data,
+            has_unique_keys: false,
+        })
+    }
+
+    /// The type that the values of each column get. `None` if nobody needs them.
+    pub fn types(&self) -> impl Iterator<Item = Option<&DataType>> {
+        self.targets.iter().map(|target| {
+            self.schema
+                .fields()
+                .get((*target)?)
+                .map(|field| field.data_type())
+        })
+    }
+
+    /// Reads rows whose values have these encodings.
+    pub fn open(
+        self,
+        spec: &SourceSpec<'_>,
+        encodings: Vec<Encoding>,
+        file: DataFile,
+        options: &ReadOptions,
+    ) -> OpenSource {
+        let columns = self.names.into_iter().zip(encodings).zip(self.targets);
+        let columns = columns
+            .map(|((name, encoding), target)| Column {
+                name,
+                encoding,
+                target,
+            })
+            .collect();
+        let format = TableRows {
+            columns,
+            names_are_data: self.names_are_data,
+            width: self.schema.fields().len(),
+        };
+        let file = TextFile {
+            file,
+            format,
+            has_header: false,
+            has_one_column: false,
+            in_path: PathValues::new(),
+        };
+        let mut reader = TextReader::new(
+            spec.name,
+            self.schema,
+            vec![file],
+            Framing::Lengths,
+            options,
+        );
+        reader.has_unique_keys = self.has_unique_keys;
+        reader.into_source(self.drift)
+    }
+}
+
+#[derive(Debug)]
+struct Column {
+    name: String,
+    encoding: Encoding,
+    target: Option<usize>,
+}
+
+#[derive(Debug)]
+struct TableRows {
+    columns: Vec<Column>,
+    names_are_data: bool,
+    /// The number of fields in the schema.
+    width: usize,
+}
+
+/// The length of the next value, which is negative for null.
+#[inline]
+fn length(data: &[u8], at: usize) -> Option<i32> {
+    Some(i32::from_be_bytes(*data.get(at..)?.first_chunk()?))
+}
+
+/// The end of the row that starts at `at`. `None` if it is not complete.
+#[inline]
+pub(crate) fn row_end(data: &[u8], mut at: usize) -> Option<usize> {
+    let values = i16::from_be_bytes(*data.get(at..)?.first_chunk()?);
+    at += 2;
+    for _ in 0..values {
+        at += 4 + usize::try_from(length(data, at)?).unwrap_or(0);
+    }
+    (at <= data.len()).then_some(at)
+}
+
+/// The positions of the values of a row. `None` is null.
+fn values(data: &[u8], span: Span) -> impl Iterator<Item = Option<Range<usize>>> {
+    let (mut at, data) = (
+        span.start as usize + 2,
+        data.get(..span.end as usize).unwrap_or(data),
+    );
+    std::iter::from_fn(move || {
+        let start = at + 4;
+        let length = usize::try_from(length(data, at)?).ok();
+        at = start + length.unwrap_or(0);
+        Some(length.map(|length| start..start + length))
+    })
+}
+
+impl TextFormat for TableRows {
+    fn split(
+        &self,
+        data: &[u8],
+        span: Span,
+        _: Marks,
+        cells: &mut Vec<Cell>,
+    ) -> Result<(), Refusal> {
+        let base = cells.len();
+        cells.resize(base + self.width, Cell::NULL);
+        let row = cells.get_mut(base..).unwrap_or_default();
+        for (value, column) in values(data, span).zip(&self.columns) {
+            let Some(value) = value else { continue };
+            let is_text = column.encoding == Encoding::Text;
+            // A database without an encoding can contain any bytes.
+            if is_text && std::str::from_utf8(data.get(value.clone()).unwrap_or_default()).is_err()
+            {
+                return Err("is not UTF-8".to_owned().into());
+            }
+            if let Some(slot) = column.target.and_then(|target| row.get_mut(target)) {
+                *slot = Cell::new(
+                    if is_text { Kind::Quoted } else { Kind::Binary },
+                    value.start,
+                    value.end,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn raw(&self, record: &[u8]) -> Vec<RawCell> {
+        let values = values(
+            record,
+            Span {
+                start: 0,
+                end: record.len() as u32,
+            },
+        );
+        let cell = |(value, column): (Option<Range<usize>>, &Column)| {
+            let text =
+                value.map(|value| column.encoding.text(record.get(value).unwrap_or_default()));
+            RawCell {
+                column: column.name.clone(),
+                text,
+                json: false,
+            }
+        };
+        values.zip(&self.columns).map(cell).collect()
+    }
+
+    fn is_binary(&self) -> bool {
+        true
+    }
+
+    fn names_are_data(&self) -> bool {
+        self.names_are_data
+    }
+}

@@ -1,0 +1,7 @@
+//! File formats that plugins implement, and the rows that Runi exchanges with a plugin.
+
+pub(crate) mod read;
+pub mod rows;
+pub(crate) mod write;
+
+pub use read::{Pages, check_reads, options};

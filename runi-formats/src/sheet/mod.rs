@@ -1,0 +1,396 @@
+//! Reads a table of a workbook.
+//!
+//! ```text
+//! workbook, ods   the cells of a sheet, row by row
+//! table           the range, merged cells, and the header
+//! value           the text of a cell, for the type of its field
+//! detect          the arguments that `runi contract gen` proposes
+//! ```
+//!
+//! The rows become lines of text, so that they are converted, quarantined and replayed like those of CSV. Each row of the sheet is one line,
+//! and tabs separate its cells, which have the escapes of JSON.
+
+mod detect;
+mod ods;
+mod table;
+mod value;
+mod workbook;
+
+pub use detect::{DetectedSheet, detect_sheet};
+pub(crate) use value::is_error;
+
+use crate::path_columns;
+use crate::text::{
+    self, Framing, Marks, Refusal, Span, TextFile, TextFormat, TextReader, text_schema,
+};
+use crate::typed::guarded;
+use arrow::datatypes::{DataType, Schema};
+use bytes::Bytes;
+use runi_io::StorageError;
+use runi_io::cell::{Cell, Kind};
+use runi_io::rows::RawCell;
+use runi_io::source::drift::{self, ColumnMatch};
+use runi_io::source::{
+    DataFile, Drift, LineConverter, LineReader, Names, OpenSource, ReadOptions, SourceSpec, Stored,
+    contract_schema,
+};
+use runi_model::diagnostics::run::BAD_INPUT;
+use runi_model::diagnostics::shapes::{NO_SHEET, PROTECTED_WORKBOOK, WORKBOOK_TOO_LARGE};
+use runi_model::ir::{Notation, Sheet};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
+use table::Header;
+use workbook::Workbook;
+
+/// The largest workbook. It stays in memory as it is stored, because its parts are read in any order.
+const MAX_FILE: usize = 512 << 20;
+
+/// The most bytes of text in one row.
+const MAX_ROW: usize = 16 << 20;
+
+/// Why a workbook cannot be read.
+#[derive(Debug)]
+enum Problem {
+    /// A phrase that continues the sentence after the name of the file.
+    Foreign(&'static str),
+    /// The errors of parsers can quote cells, so they are not shown.
+    Damaged,
+    Password,
+    /// Which limit the workbook exceeds, as a clause.
+    TooLarge(&'static str),
+    /// The names of the sheets that it has.
+    NoSheet(Vec<String>),
+}
+
+const LONG_ROW: Problem = Problem::TooLarge("a row has more than 16 MiB of text");
+
+impl Problem {
+    fn at(self, source: &str, file: &str, sheet: &Sheet) -> StorageError {
+        let (code, message) = match self {
+            Self::Foreign(message) => (BAD_INPUT, message.to_owned()),
+            Self::Damaged => (
+                BAD_INPUT,
+                "is damaged or truncated; get it again, or open it and save it as `.xlsx`"
+                    .to_owned(),
+            ),
+            Self::Password => (
+                PROTECTED_WORKBOOK,
+                "is encrypted with a password; save a copy without the password".to_owned(),
+            ),
+            Self::TooLarge(limit) => (
+                WORKBOOK_TOO_LARGE,
+                format!("is too large: {limit}; divide it, or export the sheet as CSV"),
+            ),
+            Self::NoSheet(names) => {
+                let wanted = sheet.name.as_ref().map_or_else(
+                    || "that is not hidden".to_owned(),
+                    |name| format!("`{name}`"),
+                );
+                let known = if names.is_empty() {
+                    String::new()
+                } else {
+                    format!(
+                        ": it has `{}`",
+                        drift::shortened(&names).replace(", ", "`, `")
+                    )
+                };
+                (
+                    NO_SHEET,
+                    format!("has no sheet {wanted}{known}; name one of its sheets with `sheet=`"),
+                )
+            }
+        };
+        StorageError::BadShape {
+            code: code.id,
+            source_name: source.to_owned(),
+            file: file.to_owned(),
+            message,
+        }
+    }
+}
+
+/// Opens the bytes of a workbook and calls `read`. A panic of a parser becomes an error.
+fn with_workbook<T>(
+    (source, file, sheet): (&str, &str, &Sheet),
+    bytes: Vec<u8>,
+    read: impl FnOnce(&mut Workbook) -> Result<T, Problem>,
+) -> Result<T, StorageError> {
+    guarded(source, file, || {
+        let workbook = if bytes.len() > MAX_FILE {
+            Err(Problem::TooLarge("it has more than 512 MiB"))
+        } else {
+            Workbook::open(Bytes::from(bytes))
+        };
+        workbook
+            .and_then(|mut workbook| read(&mut workbook))
+            .map_err(|problem| problem.at(source, file, sheet))
+    })
+}
+
+/// Reads the header of each workbook, and matches the columns by name.
+pub(crate) fn open(
+    spec: &SourceSpec<'_>,
+    sheet: &Sheet,
+    mut files: Vec<DataFile>,
+    options: &ReadOptions,
+) -> Result<OpenSource, StorageError> {
+    // Excel keeps such a file beside a workbook while somebody has it open.
+    files.retain(|file| {
+        !file
+            .name
+            .rsplit('/')
+            .next()
+            .is_some_and(|name| name.starts_with("~$"))
+    });
+    let (several, mut drifts, mut opened) = (files.len() > 1, Vec::new(), Vec::new());
+    let mut schema = spec.contract.map(contract_schema);
+    let is_sensitive = spec.has_sensitive_fields();
+    for file in files {
+        let Header { columns, first_row } = with_workbook(
+            (spec.name, &file.name, sheet),
+            text::whole(spec.name, &file, MAX_FILE + 1)?,
+            |workbook| {
+                table::header(workbook, sheet, spec).map_err(|problem| match problem {
+                    // A sheet can be named after a person.
+                    Problem::NoSheet(_) if is_sensitive => Problem::NoSheet(Vec::new()),
+                    other => other,
+                })
+            },
+        )?;
+        let names: Vec<String> = columns.iter().map(|(_, name)| name.clone()).collect();
+        let is_read = |name: &&str| {
+            spec.contract
+                .is_none_or(|contract| contract.field(name).is_some())
+        };
+        if let Some(name) = names
+            .iter()
+            .map(String::as_str)
+            .filter(is_read)
+            .collect::<Names>()
+            .duplicate()
+        {
+            return Err(spec.bad_input(
+                &file.name,
+                format!(
+                    "has the column `{name}` twice; if the header has two rows, write `header=2`"
+                ),
+            ));
+        }
+        let schema = schema.get_or_insert_with(|| text_schema(&names));
+        let matched = match spec.contract {
+            Some(_) if names.is_empty() => ColumnMatch {
+                drift: vec![Drift::NoHeader],
+                ..ColumnMatch::default()
+            },
+            Some(contract) => ColumnMatch::by_name(contract, &names),
+            None => ColumnMatch {
+                fields: names
+                    .iter()
+                    .map(|name| schema.index_of(name).ok())
+                    .collect(),
+                ..ColumnMatch::default()
+            },
+        };
+        if spec.contract.is_some()
+            && !names.is_empty()
+            && matched.fields.iter().all(Option::is_none)
+        {
+            let message = format!(
+                "has no field of the contract in its header, which ends in row {first_row}; say where the table is with `sheet=`, `range=` \
+                 and `header=`, which `runi contract gen` finds for a file"
+            );
+            return Err(spec.bad_input(&file.name, message));
+        }
+        let in_path = path_columns::values(spec, &file, |name| {
+            names.iter().any(|column| column == name)
+        });
+        let drift = matched
+            .drift
+            .into_iter()
+            .filter(|drift| path_columns::remains(drift, &in_path));
+        drifts.extend(drift.map(|drift| drift.in_file(several, &file.name)));
+        if spec.needs(&in_path) {
+            let ty = |field: &Option<usize>| {
+                field
+                    .and_then(|at| schema.fields().get(at))
+                    .map_or(DataType::Utf8View, |f| f.data_type().clone())
+            };
+            let columns = columns
+                .iter()
+                .map(|(column, _)| *column)
+                .zip(matched.fields.iter().map(ty))
+                .collect();
+            let plan = Plan {
+                sheet: sheet.clone(),
+                notation: spec.location.notation(),
+                first_row,
+                columns,
+            };
+            let (nulls, width) = (sheet.nulls.clone(), schema.fields().len());
+            let format = SheetFormat {
+                names,
+                targets: matched.fields,
+                names_are_data: matched.names_are_data,
+                nulls,
+                width,
+            };
+            let file = file.with_reading(|reading| reading.converter = Some(Arc::new(plan)));
+            opened.push(TextFile {
+                file,
+                format,
+                has_header: false,
+                has_one_column: false,
+                in_path,
+            });
+        }
+    }
+    let (schema, drift) = (
+        schema.unwrap_or_else(|| Arc::new(Schema::empty())),
+        drift::check(spec, drifts)?,
+    );
+    Ok(TextReader::new(spec.name, schema, opened, Framing::Lines, options).into_source(drift))
+}
+
+/// Which cells of one workbook become lines.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    sheet: Sheet,
+    notation: Notation,
+    /// The row below the header, from 0.
+    first_row: u32,
+    /// The columns of the sheet in their order, with the types of their fields.
+    columns: Vec<(u32, DataType)>,
+}
+
+/// The lines of one workbook. The parsers cannot pause, so a thread runs them. It ends when nobody waits for its lines.
+pub(crate) struct SheetLines {
+    plan: Arc<Plan>,
+    parts: Option<Receiver<Result<Vec<u8>, StorageError>>>,
+}
+
+impl LineConverter for Plan {
+    fn open(self: Arc<Self>) -> Box<dyn LineReader> {
+        Box::new(SheetLines {
+            plan: self,
+            parts: None,
+        })
+    }
+}
+
+impl LineReader for SheetLines {
+    fn append(
+        &mut self,
+        source: &Arc<str>,
+        file: &Arc<str>,
+        stored: Stored<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, StorageError> {
+        if self.parts.is_none() {
+            let mut bytes = Vec::new();
+            stored(&mut bytes, MAX_FILE + 1)?;
+            let ((sender, receiver), plan) = (sync_channel(4), Arc::clone(&self.plan));
+            let (source, name) = (Arc::clone(source), Arc::clone(file));
+            let convert = move || {
+                let lines = |workbook: &mut Workbook| {
+                    table::lines(workbook, &plan, &mut |part| sender.send(Ok(part)).is_ok())
+                };
+                if let Err(error) = with_workbook((&source, &name, &plan.sheet), bytes, lines) {
+                    let _ = sender.send(Err(error));
+                }
+            };
+            std::thread::Builder::new()
+                .name("sheet".to_owned())
+                .spawn(convert)
+                .map_err(StorageError::io("read", &**file))?;
+            self.parts = Some(receiver);
+        }
+        let Some(Ok(part)) = self.parts.as_ref().map(Receiver::recv) else {
+            return Ok(false);
+        };
+        out.extend(part?);
+        Ok(true)
+    }
+}
+
+/// Splits the lines of one workbook.
+#[derive(Debug)]
+struct SheetFormat {
+    names: Vec<String>,
+    /// The field of each column.
+    targets: Vec<Option<usize>>,
+    names_are_data: bool,
+    nulls: Vec<String>,
+    /// The number of fields in the schema.
+    width: usize,
+}
+
+impl SheetFormat {
+    fn cells<'a>(&'a self, data: &'a [u8], span: Span) -> impl Iterator<Item = Cell> + 'a {
+        let mut start = span.start as usize;
+        span.slice(data)
+            .split(|byte| *byte == b'\t')
+            .map(move |text| {
+                let cell = Cell::new(
+                    if text.contains(&b'\\') {
+                        Kind::Escaped
+                    } else {
+                        Kind::Bare
+                    },
+                    start,
+                    start + text.len(),
+                );
+                start += text.len() + 1;
+                if text.is_empty()
+                    || self
+                        .nulls
+                        .iter()
+                        .any(|null| null.as_bytes() == &*cell.value(data, b'"'))
+                {
+                    Cell::NULL
+                } else {
+                    cell
+                }
+            })
+    }
+}
+
+impl TextFormat for SheetFormat {
+    fn split(
+        &self,
+        data: &[u8],
+        span: Span,
+        _: Marks,
+        cells: &mut Vec<Cell>,
+    ) -> Result<(), Refusal> {
+        let base = cells.len();
+        cells.resize(base + self.width, Cell::NULL);
+        for (cell, field) in self.cells(data, span).zip(&self.targets) {
+            if let Some(slot) = field.and_then(|field| cells.get_mut(base + field)) {
+                *slot = cell;
+            }
+        }
+        Ok(())
+    }
+
+    fn raw(&self, record: &[u8]) -> Vec<RawCell> {
+        let raw = |(cell, name): (Cell, &String)| RawCell {
+            column: name.clone(),
+            text: cell.text(record, b'"'),
+            json: false,
+        };
+        self.cells(
+            record,
+            Span {
+                start: 0,
+                end: record.len() as u32,
+            },
+        )
+        .zip(&self.names)
+        .map(raw)
+        .collect()
+    }
+
+    fn names_are_data(&self) -> bool {
+        self.names_are_data
+    }
+}

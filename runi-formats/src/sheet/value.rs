@@ -1,0 +1,167 @@
+//! The values of cells, and their texts.
+
+use arrow::datatypes::DataType;
+use chrono::{NaiveDate, NaiveTime, TimeDelta};
+use runi_model::ir::{Notation, column_letters};
+use std::borrow::Cow;
+
+const DAY_MILLIS: f64 = 86_400_000.0;
+
+/// The numbers that are dates although their cell does not show them so: about the years 1927 to 2173. A year or `20260105` is outside.
+const SERIAL_DATES: std::ops::Range<f64> = 10_000.0..100_000.0;
+
+/// A formula that no program has calculated.
+pub(super) const NO_VALUE: &str = "#FORMULA without a value";
+
+/// Joins the name of an error and the address of its cell.
+const IN_CELL: &str = " in cell ";
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Value {
+    Text(String),
+    Number(f64),
+    Boolean(bool),
+    /// Days since the epoch of the workbook.
+    Serial(f64),
+    /// A number of days.
+    Duration(f64),
+    /// A date in ISO 8601, with or without a time.
+    Iso(String),
+    /// Such as `#DIV/0!`.
+    Error(String),
+}
+
+/// What the texts of all cells of a sheet depend on.
+pub(super) struct Texts<'a> {
+    pub(super) notation: &'a Notation,
+    pub(super) nulls: &'a [String],
+    pub(super) is_1904: bool,
+}
+
+/// Whether a text stands for an error of a cell. It is text, so that a replay also refuses it until somebody has corrected it.
+pub(crate) fn is_error(text: &str) -> bool {
+    let is_address = |address: &str| {
+        let row = address.trim_start_matches(|c: char| c.is_ascii_uppercase());
+        row.len() < address.len() && row.parse::<u32>().is_ok()
+    };
+    text.starts_with('#')
+        && text
+            .rsplit_once(IN_CELL)
+            .is_some_and(|(_, address)| is_address(address))
+}
+
+impl Value {
+    /// The memory that it needs, in bytes.
+    pub(super) fn size(&self) -> usize {
+        size_of::<Self>()
+            + if let Self::Text(text) | Self::Iso(text) | Self::Error(text) = self {
+                text.len()
+            } else {
+                0
+            }
+    }
+
+    pub(super) fn is_blank(&self) -> bool {
+        matches!(self, Self::Text(text) if text.trim().is_empty())
+    }
+}
+
+impl Texts<'_> {
+    /// The text that a field of this type converts.
+    pub(super) fn of<'v>(
+        &self,
+        value: &'v Value,
+        ty: &DataType,
+        (row, column): (u32, u32),
+    ) -> Cow<'v, str> {
+        let has_formats =
+            !self.notation.date_formats.is_empty() || !self.notation.timestamp_formats.is_empty();
+        Cow::Owned(match (value, ty) {
+            (Value::Text(text), DataType::Utf8View) => return Cow::Borrowed(text),
+            (Value::Text(text), _) => return Cow::Borrowed(text.trim()),
+            (Value::Boolean(value), _) => value.to_string(),
+            (Value::Iso(text), _) => {
+                return Cow::Borrowed(text.strip_suffix("T00:00:00").unwrap_or(text));
+            }
+            (Value::Error(name), _) if self.nulls.contains(name) => return Cow::Borrowed(name),
+            (Value::Error(name), _) => format!(
+                "#{}{IN_CELL}{}{}",
+                name.trim_start_matches('#'),
+                column_letters(column),
+                row + 1
+            ),
+            (Value::Duration(days), _) => clock(*days),
+            (Value::Serial(days), _) => self.moment(*days),
+            (Value::Number(days), DataType::Date32 | DataType::Timestamp(..))
+                if SERIAL_DATES.contains(days) && !has_formats =>
+            {
+                self.moment(*days)
+            }
+            (Value::Number(days), DataType::Time64(_)) if (0.0..1.0).contains(days) => clock(*days),
+            (Value::Number(value), _) if self.notation.decimal_comma => {
+                number(*value, ty).replace('.', ",")
+            }
+            (Value::Number(value), _) => number(*value, ty),
+        })
+    }
+
+    /// A date, a time of day, or both. Excel keeps milliseconds.
+    fn moment(&self, days: f64) -> String {
+        let (year, month, day) = match days {
+            _ if (0.0..1.0).contains(&days) => return clock(days),
+            _ if self.is_1904 => (1904, 1, 1),
+            // Excel counts 29 February 1900, which does not exist.
+            _ if (60.0..61.0).contains(&days) => return "1900-02-29".to_owned(),
+            _ if (1.0..60.0).contains(&days) => (1899, 12, 31),
+            _ => (1899, 12, 30),
+        };
+        let since = TimeDelta::try_milliseconds((days * DAY_MILLIS).round() as i64)
+            .filter(|_| days.is_finite());
+        let epoch =
+            NaiveDate::from_ymd_opt(year, month, day).map(|epoch| epoch.and_time(NaiveTime::MIN));
+        match epoch
+            .zip(since)
+            .and_then(|(epoch, since)| epoch.checked_add_signed(since))
+        {
+            Some(moment) if moment.time() == NaiveTime::MIN => moment.date().to_string(),
+            Some(moment) => format!("{}T{}", moment.date(), moment.time()),
+            None => format!("{days:e} days"),
+        }
+    }
+}
+
+/// `HH:MM:SS`, with any number of hours.
+fn clock(days: f64) -> String {
+    let millis = (days.abs() * DAY_MILLIS).round() as u64;
+    let (sign, seconds) = (if days < 0.0 { "-" } else { "" }, millis / 1000);
+    let fraction = if millis.is_multiple_of(1000) {
+        String::new()
+    } else {
+        format!(".{:03}", millis % 1000)
+    };
+    format!(
+        "{sign}{:02}:{:02}:{:02}{fraction}",
+        seconds / 3600,
+        seconds / 60 % 60,
+        seconds % 60
+    )
+}
+
+/// A sheet stores each number as a float, and shows 15 digits of it. Only a float field gets the noise behind them.
+fn number(value: f64, ty: &DataType) -> String {
+    // Above this, a float has lost the last digits of a whole number. The exponent keeps it out of integer fields.
+    if value.abs() >= (1_u64 << 53) as f64 {
+        return format!("{value:e}");
+    }
+    if ty.is_floating() || value.fract() == 0.0 {
+        return (value + 0.0).to_string();
+    }
+    let shown = format!("{value:.14e}").parse().unwrap_or(value);
+    let scale = match ty {
+        DataType::Decimal128(_, scale) => usize::try_from(*scale).unwrap_or(0),
+        ty if ty.is_integer() => 0,
+        _ => return shown.to_string(),
+    };
+    // A subtraction moves the noise into the 15 digits: 100.1 - 100 is 0.0999999999999943.
+    (format!("{shown:.*}", scale + 7).parse().unwrap_or(shown) + 0.0).to_string()
+}

@@ -1,0 +1,429 @@
+//! Reads typed formats: Parquet, Arrow IPC and Delta tables. Their columns are cast to the types of the contract if it allows this.
+
+pub(crate) mod guard;
+mod layout;
+mod parts;
+
+pub use guard::guarded;
+pub use layout::Layout;
+
+use crate::encode::columns::substitute;
+use crate::path_columns;
+use crate::shapes::file_cells;
+use arrow::array::{Array, RecordBatch};
+use arrow::buffer::Buffer;
+use arrow::compute::can_cast_types;
+use arrow::datatypes::{Field, Schema, SchemaRef};
+use arrow::util::display::{ArrayFormatter, FormatOptions};
+use runi_io::StorageError;
+use runi_io::batches::{buffers, divide};
+use runi_io::rows::{Chunk, RawCell, RawRecords, Rows};
+use runi_io::source::drift::{self, ColumnMatch};
+use runi_io::source::{
+    DataFile, Decoded, Drift, InputFile, Piece, SourceSpec, content, contract_schema,
+    even_batch_rows,
+};
+use runi_io::types::{from_arrow, to_arrow, widens};
+use runi_model::contract::Contract;
+use runi_model::ir::Format;
+use runi_model::types::DataType;
+use rustc_hash::FxHashSet;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Matches the columns of all files of a source with the contract.
+pub(crate) struct Columns<'a> {
+    spec: &'a SourceSpec<'a>,
+    files: usize,
+    drift: Vec<Drift>,
+    /// The name and the schema of the first file.
+    first: Option<(Arc<str>, SchemaRef)>,
+}
+
+impl<'a> Columns<'a> {
+    pub(crate) fn new(spec: &'a SourceSpec<'a>, files: &[DataFile]) -> Self {
+        Self {
+            spec,
+            files: files.len(),
+            drift: Vec::new(),
+            first: None,
+        }
+    }
+
+    /// Adds a file. Without a contract, all files must have the same columns. `None` if the scenario needs none of its rows.
+    pub(crate) fn add(
+        &mut self,
+        file: &DataFile,
+        columns: &Schema,
+    ) -> Result<Option<Layout>, StorageError> {
+        let constants = path_columns::values(self.spec, file, |name| {
+            columns.fields().find(name).is_some()
+        });
+        let with_constants = match self.spec.contract.filter(|_| !constants.is_empty()) {
+            Some(contract) => {
+                &path_columns::with_values(columns, &constants, &contract_schema(contract))
+            }
+            None => columns,
+        };
+        let (fields, drift) = Fields::new(self.spec, &file.name, with_constants)?;
+        // The pages of a connector have the same name.
+        let is_named = self.files > 1 && self.spec.location.plugin_connector().is_none();
+        self.drift.extend(
+            drift
+                .into_iter()
+                .map(|drift| drift.in_file(is_named, &file.name)),
+        );
+        let (name, expected) = self
+            .first
+            .get_or_insert_with(|| (Arc::clone(&file.name), Arc::clone(&fields.schema)));
+        if *expected != fields.schema {
+            return Err(self
+                .spec
+                .bad_input(&file.name, format!("has different columns than `{name}`")));
+        }
+        if self.spec.needs(&constants) {
+            Layout::new(&fields, columns, &constants)
+                .map(|layout| Some(layout.with_cells(file_cells(file, &constants))))
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// The schema of the source and its drift.
+    ///
+    /// # Errors
+    /// When the contract does not allow the drift.
+    pub(crate) fn finish(self) -> Result<(SchemaRef, Vec<Drift>), StorageError> {
+        let found = if matches!(self.spec.location.format, Format::Plugin(_)) {
+            drift::of_plugin(self.spec, self.drift, self.files)
+        } else {
+            self.drift
+        };
+        let drift = drift::check(self.spec, found)?;
+        Ok((
+            self.first
+                .map_or_else(|| Arc::new(Schema::empty()), |(_, schema)| schema),
+            drift,
+        ))
+    }
+}
+
+/// The schema of a source, and the column name for each of its fields.
+#[derive(Debug)]
+pub struct Fields {
+    pub schema: SchemaRef,
+    pub columns: Vec<Option<String>>,
+    /// Whether a column with texts can fill a field of any type. What plugins read often has no types, or only numbers.
+    parses_texts: bool,
+}
+
+impl Fields {
+    /// Matches the columns of a file or table with the contract. Without a contract, uses all columns.
+    pub fn new(
+        spec: &SourceSpec<'_>,
+        shown: &str,
+        source: &Schema,
+    ) -> Result<(Self, Vec<Drift>), StorageError> {
+        let bad = |message: String| spec.bad_input(shown, message);
+        let parses_texts = matches!(spec.location.format, Format::Plugin(_));
+        let mut seen = FxHashSet::default();
+        if let Some(duplicate) = source
+            .fields()
+            .iter()
+            .find(|field| !seen.insert(field.name()))
+        {
+            return Err(bad(format!("has the column `{}` twice", duplicate.name())));
+        }
+        let Some(contract) = spec.contract else {
+            let field = |field: &Arc<Field>| {
+                let ty =
+                    from_arrow(runi_io::json::restored(field).data_type()).ok_or_else(|| {
+                        bad(format!(
+                            "has the column `{}` with the unsupported type {}",
+                            field.name(),
+                            field.data_type()
+                        ))
+                    })?;
+                Ok(Field::new(field.name(), to_arrow(&ty), true))
+            };
+            let fields = source
+                .fields()
+                .iter()
+                .map(field)
+                .collect::<Result<Vec<_>, StorageError>>()?;
+            let columns = fields
+                .iter()
+                .map(|field| Some(field.name().clone()))
+                .collect();
+            return Ok((
+                Self {
+                    schema: Arc::new(Schema::new(fields)),
+                    columns,
+                    parses_texts,
+                },
+                Vec::new(),
+            ));
+        };
+        let names: Vec<String> = source
+            .fields()
+            .iter()
+            .map(|field| field.name().clone())
+            .collect();
+        let matched = ColumnMatch::by_name(contract, &names);
+        let schema = contract_schema(contract);
+        let (targets, mut drift) = (matched.read_fields(contract), matched.drift);
+        let mut columns = vec![None; contract.fields.len()];
+        for (column, target) in source.fields().iter().zip(targets) {
+            let Some(index) = target else { continue };
+            let stored = runi_io::json::stored(schema.field(index));
+            let wanted = stored.data_type();
+            // A contract must be able to read what it has written. A cell that does not fit is quarantined.
+            let is_loose =
+                |ty: DataType| ty == DataType::String || ty.is_numeric() && wanted.is_numeric();
+            let is_untyped = parses_texts && from_arrow(column.data_type()).is_some_and(is_loose);
+            if !is_untyped
+                && substitute(&spec.location.format, wanted).as_ref() != Some(column.data_type())
+            {
+                drift.extend(retyped(contract, index, column));
+            }
+            if !can_cast_types(&parts::by_name(column.data_type(), wanted), wanted) {
+                let declared = schema.field(index).name();
+                return Err(bad(format!(
+                    "has the column `{}` as {}, which cannot be cast for `{declared}`",
+                    column.name(),
+                    column.data_type()
+                )));
+            }
+            if let Some(slot) = columns.get_mut(index) {
+                *slot = Some(column.name().clone());
+            }
+        }
+        Ok((
+            Self {
+                schema,
+                columns,
+                parses_texts,
+            },
+            drift,
+        ))
+    }
+}
+
+fn retyped(contract: &Contract, index: usize, column: &Field) -> Option<Drift> {
+    let field = contract.fields.get(index)?;
+    let actual = from_arrow(column.data_type());
+    if actual
+        .as_ref()
+        .is_some_and(|actual| holds(&as_text(&field.ty), actual))
+    {
+        return None;
+    }
+    let actual = actual.map_or_else(
+        || column.data_type().to_string(),
+        |actual| actual.to_string(),
+    );
+    Some(Drift::Retyped {
+        field: field.name.clone(),
+        declared: field.ty.to_string(),
+        actual,
+    })
+}
+
+/// Whether `declared` can represent every value of `actual` without a change. Fields of a struct are matched by name. If the file does not
+/// have a field, it is null. If the contract does not have it, it is ignored.
+fn holds(declared: &DataType, actual: &DataType) -> bool {
+    match (declared, actual) {
+        // The zone only affects how a timestamp is displayed.
+        (
+            DataType::Timestamp {
+                unit: to,
+                zone: Some(_),
+            },
+            DataType::Timestamp {
+                unit: from,
+                zone: Some(_),
+            },
+        ) => from <= to,
+        (DataType::List(declared), DataType::List(actual)) => holds(declared, actual),
+        (DataType::Map(key, value), DataType::Map(actual_key, actual_value)) => {
+            holds(key, actual_key) && holds(value, actual_value)
+        }
+        (DataType::Struct(declared), DataType::Struct(actual)) => {
+            let part = |(name, ty): &(String, DataType)| {
+                actual
+                    .iter()
+                    .find(|(other, _)| other == name)
+                    .map(|(_, other)| holds(ty, other))
+            };
+            let mut both = declared.iter().filter_map(part).peekable();
+            // Two structs without a common field are different types.
+            both.peek().is_some() && both.all(|held| held)
+        }
+        _ => widens(actual, declared),
+    }
+}
+
+/// Replaces enums and `json` by strings, because their values are checked later.
+fn as_text(ty: &DataType) -> DataType {
+    match ty {
+        DataType::Enum(_) | DataType::Json => DataType::String,
+        DataType::List(item) => DataType::List(Box::new(as_text(item))),
+        DataType::Struct(fields) => DataType::Struct(
+            fields
+                .iter()
+                .map(|(name, ty)| (name.clone(), as_text(ty)))
+                .collect(),
+        ),
+        DataType::Map(key, value) => {
+            DataType::Map(Box::new(as_text(key)), Box::new(as_text(value)))
+        }
+        other => other.clone(),
+    }
+}
+
+/// Describes a file for the run log. Reads the whole file again for its digest, because the readers of typed formats skip parts of it.
+pub(crate) fn input_file(file: &DataFile, records: u64) -> Result<InputFile, StorageError> {
+    Ok(InputFile {
+        path: file.name.to_string(),
+        bytes: file.bytes,
+        digest: content(file)?,
+        records,
+    })
+}
+
+/// Data that all pieces of a file share.
+#[derive(Debug)]
+pub struct TypedFile {
+    pub(crate) source: Arc<str>,
+    pub(crate) shown: Arc<str>,
+    pub(crate) layout: Layout,
+}
+
+impl TypedFile {
+    /// Converts a batch of the file to the schema of the contract. `first` is the number of its first row, from 1.
+    fn decode(&self, read: RecordBatch, first: u64) -> Result<Decoded, StorageError> {
+        let records = read.num_rows() as u64;
+        let (batch, failures) = self.layout.apply(&read)?;
+        let raw = TypedRecords {
+            batch: read,
+            first,
+            of_file: self.layout.of_file.clone(),
+        };
+        let chunk = Chunk {
+            source: Arc::clone(&self.source),
+            file: Arc::clone(&self.shown),
+            raw: Box::new(raw),
+        };
+        Ok(Decoded {
+            rows: Rows::from_chunk(batch, chunk),
+            failures,
+            malformed: Vec::new(),
+            records,
+        })
+    }
+}
+
+/// Reads the next batch of a piece. `None` at the end.
+type ReadBatch = Box<dyn FnMut() -> Result<Option<RecordBatch>, StorageError> + Send>;
+
+/// A part of a typed file.
+pub(crate) struct TypedPiece {
+    file: Arc<TypedFile>,
+    seq: u64,
+    /// The number of the next row in the file, from 1.
+    number: u64,
+    max_rows: usize,
+    read: ReadBatch,
+    /// The rest of a batch that was divided.
+    waiting: VecDeque<RecordBatch>,
+}
+
+impl TypedPiece {
+    pub(crate) fn new(
+        file: Arc<TypedFile>,
+        seq: u64,
+        number: u64,
+        max_rows: usize,
+        read: ReadBatch,
+    ) -> Self {
+        Self {
+            file,
+            seq,
+            number,
+            max_rows,
+            read,
+            waiting: VecDeque::new(),
+        }
+    }
+}
+
+impl Piece for TypedPiece {
+    fn seq(&self) -> u64 {
+        self.seq
+    }
+
+    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError> {
+        let file = Arc::clone(&self.file);
+        guarded(&file.source, &file.shown, || {
+            while self.waiting.is_empty() {
+                let Some(batch) = (self.read)()? else {
+                    return Ok(None);
+                };
+                self.waiting =
+                    divide(&batch, even_batch_rows(batch.num_rows(), self.max_rows)).into();
+            }
+            let Some(batch) = self.waiting.pop_front() else {
+                return Ok(None);
+            };
+            let first = self.number;
+            self.number += batch.num_rows() as u64;
+            file.decode(batch, first).map(Some)
+        })
+    }
+}
+
+/// The original rows of a batch, before any cast.
+#[derive(Debug)]
+struct TypedRecords {
+    batch: RecordBatch,
+    first: u64,
+    of_file: Vec<RawCell>,
+}
+
+impl RawRecords for TypedRecords {
+    fn cells(&self, row: usize) -> Vec<RawCell> {
+        let options = FormatOptions::default().with_display_error(true);
+        let schema = self.batch.schema();
+        let cell = |(field, column): (&Arc<Field>, &Arc<dyn Array>)| {
+            let text = column.is_valid(row).then(|| {
+                ArrayFormatter::try_new(column, &options)
+                    .ok()
+                    .map(|f| f.value(row).to_string())
+            });
+            RawCell {
+                column: field.name().clone(),
+                text: text.flatten(),
+                json: false,
+            }
+        };
+        schema
+            .fields()
+            .iter()
+            .zip(self.batch.columns())
+            .map(cell)
+            .chain(self.of_file.iter().cloned())
+            .collect()
+    }
+
+    fn number(&self, row: usize) -> u64 {
+        self.first + row as u64
+    }
+
+    fn line(&self, _: usize) -> Option<u64> {
+        None
+    }
+
+    fn buffers(&self) -> Vec<Buffer> {
+        buffers(&self.batch)
+    }
+}

@@ -1,0 +1,194 @@
+//! Writes rows to a file in the format of a sink.
+
+use crate::csv::write::CsvEncoder;
+use crate::encode::output::CompressedOutput;
+use crate::encode::{EncodeError, Encoded, Encoder, Output, columns};
+use crate::ipc::write::ArrowEncoder;
+use crate::json::write::JsonEncoder;
+use crate::parquet::ParquetEncoder;
+use crate::pgcopy::write::RowEncoder;
+use arrow::array::RecordBatch;
+use arrow::datatypes::{FieldRef, SchemaRef};
+use runi_io::StorageError;
+use runi_io::secret::FileKey;
+use runi_io::sink::{Published, SinkSpec};
+use runi_model::ir::{Compression, Format, Location};
+use std::fmt;
+use std::fs::File;
+use std::path::PathBuf;
+
+/// Encodes rows in the format of a sink and writes them to a local file.
+///
+/// A connector for an object store can write a temporary file with it, and upload that file when the output is published.
+pub struct FormatWriter {
+    sink: String,
+    path: PathBuf,
+    fields: Vec<FieldRef>,
+    encoder: Box<dyn Encoder>,
+    rows: u64,
+}
+
+impl FormatWriter {
+    /// `file` must be empty. `path` is where the output will be published, for messages and for the run log.
+    ///
+    /// # Errors
+    /// [`StorageError::Engine`] when the format does not support the columns, and [`StorageError::Io`] when the file cannot be written.
+    pub fn new(
+        spec: &SinkSpec<'_>,
+        path: impl Into<PathBuf>,
+        file: File,
+    ) -> Result<Self, StorageError> {
+        Self::with_encoder(spec, path, file, |fields, output| {
+            Encoding::of(spec).encoder(fields, output)
+        })
+    }
+
+    /// Like [`FormatWriter::new`], with an encoding that belongs to a connector.
+    ///
+    /// # Errors
+    /// When `create` fails.
+    pub fn with_encoder(
+        spec: &SinkSpec<'_>,
+        path: impl Into<PathBuf>,
+        file: File,
+        create: impl FnOnce(&[FieldRef], Output) -> Result<Box<dyn Encoder>, EncodeError>,
+    ) -> Result<Self, StorageError> {
+        let path = path.into();
+        let fields = Encoding::of(spec).fields(&spec.schema);
+        let encoder =
+            create(&fields, Output::new(file)).map_err(|error| error.at(spec.name, &path))?;
+
+        Ok(Self {
+            sink: spec.name.to_owned(),
+            path,
+            fields,
+            encoder,
+            rows: 0,
+        })
+    }
+
+    /// # Errors
+    /// As [`FormatWriter::new`]. Also when the columns of the batch differ from those of the sink.
+    pub fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        if batch.num_rows() == 0 {
+            return Ok(());
+        }
+        columns::conform(&self.fields, batch, self.encoder.accepts_views())
+            .and_then(|columns| self.encoder.write(columns, batch.num_rows()))
+            .map_err(|error| error.at(&self.sink, &self.path))?;
+        self.rows += batch.num_rows() as u64;
+        Ok(())
+    }
+
+    /// Completes the file and syncs it to the disk.
+    ///
+    /// # Errors
+    /// As [`FormatWriter::new`].
+    pub fn finish(self) -> Result<Published, StorageError> {
+        let Encoded { bytes, digest } = self
+            .encoder
+            .finish()
+            .map_err(|error| error.at(&self.sink, &self.path))?;
+        Ok(Published {
+            path: self.path,
+            bytes,
+            digest,
+            rows: self.rows,
+        })
+    }
+}
+
+impl fmt::Debug for FormatWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FormatWriter")
+            .field("sink", &self.sink)
+            .field("path", &self.path)
+            .field("rows", &self.rows)
+            .finish_non_exhaustive()
+    }
+}
+
+/// How rows become the bytes of a file.
+#[derive(Debug, Clone)]
+pub struct Encoding {
+    /// Its path only decides the compression.
+    pub location: Location,
+    metadata: Vec<(String, String)>,
+    pub key: Option<FileKey>,
+}
+
+impl Encoding {
+    pub fn of(spec: &SinkSpec<'_>) -> Self {
+        Self {
+            location: spec.location.clone(),
+            metadata: spec.metadata.clone(),
+            key: spec.key.clone(),
+        }
+    }
+
+    /// Without metadata and encryption.
+    pub fn plain(format: Format) -> Self {
+        Self {
+            location: Location::new("", format),
+            metadata: Vec::new(),
+            key: None,
+        }
+    }
+
+    /// The columns with the types that the format has for them.
+    pub fn fields(&self, schema: &SchemaRef) -> Vec<FieldRef> {
+        match self.location.format {
+            Format::FixedWidth(_) | Format::Spreadsheet(_) => columns::plain_fields(schema),
+            Format::Csv(_) | Format::Json { .. } | Format::Kafka(_) => {
+                columns::plain_fields(schema)
+            }
+            Format::Arrow | Format::Plugin(_) => columns::arrow_fields(schema),
+            Format::Parquet { .. } | Format::Delta | Format::Database { .. } => {
+                columns::parquet_fields(schema)
+            }
+            Format::Postgres { .. } => columns::postgres_fields(schema),
+        }
+    }
+
+    pub fn encoder(
+        &self,
+        fields: &[FieldRef],
+        output: Output,
+    ) -> Result<Box<dyn Encoder>, EncodeError> {
+        let compressed = |output, compression: Compression| {
+            CompressedOutput::new(output, compression.resolve(&self.location.path))
+        };
+        Ok(match &self.location.format {
+            Format::FixedWidth(_) | Format::Spreadsheet(_) => {
+                return Err(EncodeError::Unsupported(
+                    "Runi only reads this format; write CSV instead".to_owned(),
+                ));
+            }
+            Format::Csv(format) => Box::new(CsvEncoder::new(
+                compressed(output, format.compression)?,
+                format.clone(),
+                &self.location.shape,
+                fields,
+            )?),
+            Format::Json { compression } => {
+                Box::new(JsonEncoder::new(compressed(output, *compression)?, fields))
+            }
+            Format::Parquet { .. } | Format::Database { .. } => Box::new(ParquetEncoder::new(
+                output,
+                fields,
+                &self.metadata,
+                self.key.as_ref(),
+            )?),
+            Format::Arrow => Box::new(ArrowEncoder::new(output, fields, &self.metadata)?),
+            Format::Postgres { .. } => Box::new(RowEncoder::new(output, fields)),
+            Format::Plugin(used) => Box::new(crate::plugin::write::PluginEncoder::new(
+                output, fields, used,
+            )),
+            Format::Delta | Format::Kafka(_) => {
+                return Err(EncodeError::Unsupported(
+                    "this is not a file format".to_owned(),
+                ));
+            }
+        })
+    }
+}

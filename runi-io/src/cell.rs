@@ -1,0 +1,155 @@
+//! A cell of a text record: the position and the kind of its bytes.
+
+use std::borrow::Cow;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Kind {
+    Null = 0,
+    Bare = 1,
+    /// A quoted CSV cell without doubled quotes. The bytes exclude the outer quotes.
+    Quoted = 2,
+    /// A quoted CSV cell with doubled quotes. The bytes include the outer quotes.
+    Doubled = 3,
+    Number = 4,
+    /// `true` or `false`.
+    Literal = 5,
+    /// A JSON string without escapes. The bytes exclude the quotes.
+    Text = 6,
+    /// A JSON string with escapes. The bytes exclude the quotes.
+    Escaped = 7,
+    /// A JSON array or object, including its brackets.
+    Nested = 8,
+    /// A value in the binary format of PostgreSQL.
+    Binary = 9,
+}
+
+impl Kind {
+    fn from_bits(bits: u32) -> Self {
+        match bits {
+            1 => Self::Bare,
+            2 => Self::Quoted,
+            3 => Self::Doubled,
+            4 => Self::Number,
+            5 => Self::Literal,
+            6 => Self::Text,
+            7 => Self::Escaped,
+            8 => Self::Nested,
+            9 => Self::Binary,
+            _ => Self::Null,
+        }
+    }
+
+    /// CSV has no types: a cell of any type is text.
+    pub fn is_csv(self) -> bool {
+        matches!(self, Self::Bare | Self::Quoted | Self::Doubled)
+    }
+}
+
+/// Only eight bytes, because a batch has about a hundred thousand cells. The length (28 bits) and the kind (4 bits) share a word.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cell {
+    start: u32,
+    length_and_kind: u32,
+}
+
+const KIND_BITS: u32 = 4;
+
+/// The maximum length of a [`Cell`].
+pub const MAX_BYTES: usize = (1 << (32 - KIND_BITS)) - 1;
+
+impl Cell {
+    pub const NULL: Self = Self {
+        start: 0,
+        length_and_kind: 0,
+    };
+
+    /// The cell at `start..end`. It must be shorter than 256 MiB.
+    pub fn new(kind: Kind, start: usize, end: usize) -> Self {
+        debug_assert!(end >= start && end - start < 1 << (32 - KIND_BITS));
+        Self {
+            start: start as u32,
+            length_and_kind: ((end - start) as u32) << KIND_BITS | kind as u32,
+        }
+    }
+
+    #[inline]
+    pub fn kind(self) -> Kind {
+        Kind::from_bits(self.length_and_kind & ((1 << KIND_BITS) - 1))
+    }
+
+    #[inline]
+    pub fn start(self) -> u32 {
+        self.start
+    }
+
+    /// The original bytes, with any escapes.
+    #[inline]
+    pub fn bytes(self, data: &[u8]) -> &[u8] {
+        let start = self.start as usize;
+        data.get(start..start + (self.length_and_kind >> KIND_BITS) as usize)
+            .unwrap_or_default()
+    }
+
+    /// The value without escapes and doubled quotes.
+    #[inline]
+    pub fn value(self, data: &[u8], quote: u8) -> Cow<'_, [u8]> {
+        let bytes = self.bytes(data);
+        match self.kind() {
+            Kind::Doubled => Cow::Owned(undouble(bytes, quote)),
+            Kind::Escaped => Cow::Owned(unescape(bytes)),
+            _ => Cow::Borrowed(bytes),
+        }
+    }
+
+    /// The value as a text. `None` is null.
+    pub fn text(self, data: &[u8], quote: u8) -> Option<String> {
+        (self.kind() != Kind::Null)
+            .then(|| String::from_utf8_lossy(&self.value(data, quote)).into_owned())
+    }
+}
+
+/// Removes the outer quotes of a CSV cell and replaces doubled quotes by single ones.
+fn undouble(bytes: &[u8], quote: u8) -> Vec<u8> {
+    let mut rest = bytes.strip_prefix(&[quote]).unwrap_or(bytes);
+    rest = rest.strip_suffix(&[quote]).unwrap_or(rest);
+    let mut out = Vec::with_capacity(rest.len());
+    while let Some(hit) = memchr::memchr(quote, rest) {
+        let (text, after) = rest.split_at(hit + 1);
+        out.extend_from_slice(text);
+        rest = after.strip_prefix(&[quote]).unwrap_or(after);
+    }
+    out.extend_from_slice(rest);
+    out
+}
+
+/// Decodes the escapes of a JSON string. The scanner has already checked them.
+fn unescape(bytes: &[u8]) -> Vec<u8> {
+    let mut quoted = Vec::with_capacity(bytes.len() + 2);
+    quoted.push(b'"');
+    quoted.extend_from_slice(bytes);
+    quoted.push(b'"');
+    serde_json::from_slice::<String>(&quoted)
+        .map(String::into_bytes)
+        .unwrap_or_else(|_| bytes.to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cells_keep_their_kind_and_value() {
+        let data = br#"x"a""b"\u00e9"#;
+        for (kind, start, end, value) in [
+            (Kind::Bare, 0, 1, "x"),
+            (Kind::Doubled, 1, 7, "a\"b"),
+            (Kind::Escaped, 7, 13, "é"),
+            (Kind::Null, 0, 0, ""),
+        ] {
+            let cell = Cell::new(kind, start, end);
+            assert_eq!((cell.kind(), cell.start()), (kind, start as u32));
+            assert_eq!(cell.value(data, b'"'), value.as_bytes());
+        }
+    }
+}

@@ -1,0 +1,413 @@
+//! The publish journal: the decision of a run to publish its outputs.
+//!
+//! Before a run publishes, it writes everything that this needs to one file in `.runi/publish`. If this file does not exist, nothing is
+//! published. If it exists, all outputs will be, by the run itself or by whoever finds the journal later. A process locks its journal, so a
+//! journal without a lock belongs to a run that was killed, or that could not publish all outputs. It is carried out in two places:
+//!
+//! - [`recover`], before a run opens its sources.
+//! - [`recover_abandoned`], when a sink claims an output that a killed run has claimed before, perhaps in another workspace.
+//!
+//! Each journal is sealed with the key of the user. A journal without a valid seal may have come with the workspace, for example from a
+//! repository. It is only carried out if a sink would be allowed to write to the same paths. The same applies to a copy of a workspace. A
+//! workspace that was moved keeps its journals.
+
+use super::trust::forbidden_step;
+use super::{Outcome, Running, Step};
+use crate::alerts;
+use crate::connector::{Connector, Connectors};
+use crate::error::{StorageError, Unfinished, if_found};
+use crate::path::sync_parent;
+use crate::run_log::{RunLog, rfc3339};
+use crate::sink::Staged;
+use crate::temp::{self, create_locked, open_to_lock};
+use runi_model::diagnostics::run::INCOMPLETE_PUBLISH;
+use runi_model::record::{NotWritten, RunRecord, UnwrittenRecord};
+use runi_state as state;
+use runi_state::UserKey;
+use serde::{Deserialize, Serialize};
+use std::fs::{File, TryLockError};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// How long a sink waits while another process carries out the journal of a killed run.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Decision {
+    /// The workspace of the run.
+    #[serde(default, with = "crate::path::exact")]
+    pub(crate) root: PathBuf,
+    pub(crate) steps: Vec<Step>,
+    /// `None` if the run is not added to the run log.
+    pub(crate) run: Option<Running>,
+}
+
+/// A journal on the disk, which this process has locked, and the outputs that it needs.
+#[derive(Debug)]
+pub struct PublishJournal {
+    path: PathBuf,
+    pub outputs: Vec<Staged>,
+    _file: File,
+}
+
+/// The publishes that were completed for other runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Recovered {
+    /// The slugs of their scenarios; empty if the run has no record.
+    pub completed: Vec<String>,
+    /// The outputs of these runs that could not be written, with the slugs of their scenarios.
+    pub refused: Vec<(String, UnwrittenRecord)>,
+    /// The publishes that cannot be completed now. They only concern the scenarios that use one of their outputs.
+    pub unfinished: Vec<Unfinished>,
+}
+
+/// The second line of a journal. It proves that this user has written the journal. `None` if there is no key.
+fn seal(root: &Path, text: &[u8]) -> Option<blake3::Hash> {
+    Some(UserKey::for_workspace(root)?.seal("publish", text))
+}
+
+impl PublishJournal {
+    /// Writes the decision. For a recorded run, also syncs it to the disk, so that it survives a power failure.
+    ///
+    /// # Errors
+    /// The run must not publish anything then. [`StorageError::Incomplete`] if the next run may publish its outputs in spite of the error.
+    pub fn write(root: &Path, decision: &Decision) -> Result<Self, StorageError> {
+        let mut text = serde_json::to_vec(decision)
+            .map_err(StorageError::engine("cannot write the publish journal"))?;
+        let seal = seal(root, &text);
+        text.push(b'\n');
+        text.extend(
+            seal.iter()
+                .flat_map(|seal| format!("{}\n", seal.to_hex()).into_bytes()),
+        );
+        let (path, mut file) =
+            create_locked(&state::create_directory(root, "publish")?, File::try_lock)?;
+        let sync = |file: &File| {
+            if decision.run.is_some() {
+                file.sync_all().and_then(|()| sync_parent(&path))
+            } else {
+                Ok(())
+            }
+        };
+        match file.write_all(&text).and_then(|()| sync(&file)) {
+            Ok(()) => Ok(Self {
+                path,
+                outputs: Vec::new(),
+                _file: file,
+            }),
+            Err(error) => {
+                // The error does not tell whether the decision is on the disk, so take it back.
+                let taken_back = std::fs::remove_file(&path).or_else(|_| file.set_len(0));
+                let error = StorageError::io("write", path)(error);
+                if taken_back.is_ok() {
+                    return Err(error);
+                }
+                let paths = decision
+                    .steps
+                    .iter()
+                    .map(|step| step.output.path.clone())
+                    .collect();
+                Err(StorageError::Incomplete {
+                    paths,
+                    error: Box::new(error),
+                })
+            }
+        }
+    }
+
+    /// Call this when all outputs are published, and the run log contains the run. If the file cannot be removed, the next run removes it.
+    ///
+    /// Until then, no other run can write to the outputs. So whoever finds the journal can tell what has been published.
+    pub fn remove(mut self) {
+        match temp::remove(&self.path) {
+            Ok(_) => self
+                .outputs
+                .iter_mut()
+                .for_each(|output| output.keep(false)),
+            Err(error) => tracing::warn!(%error, "cannot remove a publish journal"),
+        }
+    }
+}
+
+/// Completes the publishes of runs that were killed, or that could not publish all of their outputs.
+///
+/// # Errors
+/// [`StorageError::Untrusted`] when a journal has no valid seal and would write where no sink may write, and [`StorageError::Io`] when `.runi`
+/// cannot be read.
+pub fn recover(root: &Path, connectors: &Connectors) -> Result<Recovered, StorageError> {
+    recover_all(root, connectors, Duration::ZERO)
+}
+
+/// As [`recover`], for the workspace `home` of a killed run that wrote to `target`, which a run of `root` writes to now. Waits while another
+/// process is doing the same. Returns whether the publish of `target` is complete.
+pub(crate) fn recover_abandoned(
+    root: &Path,
+    home: &Path,
+    target: &Path,
+    connectors: &Connectors,
+) -> Result<bool, StorageError> {
+    let target = crate::source::local::display_path(home, target);
+    let recovered = recover_all(home, connectors, PATIENCE).and_then(|recovered| {
+        let unfinished = recovered
+            .unfinished
+            .into_iter()
+            .find(|unfinished| unfinished.outputs.contains(&target));
+        unfinished.map_or_else(
+            || temp::sweep(home),
+            |unfinished| Err(StorageError::Unfinished(unfinished)),
+        )
+    });
+    match recovered {
+        Err(error) if home == root || matches!(error, StorageError::Busy { .. }) => Err(error),
+        // The other workspace will find that the output was changed since, and will not overwrite it.
+        Err(error) => {
+            tracing::warn!(workspace = %home.display(), %error, "cannot complete the publish of a killed run in another workspace");
+            Ok(false)
+        }
+        Ok(_) => Ok(true),
+    }
+}
+
+fn recover_all(
+    root: &Path,
+    connectors: &Connectors,
+    patience: Duration,
+) -> Result<Recovered, StorageError> {
+    let mut recovered = Recovered::default();
+    let start = Instant::now();
+    for path in journals(root, "")? {
+        let Some(mut file) = open_journal(&path)? else {
+            continue;
+        };
+        loop {
+            match file.try_lock() {
+                Ok(()) => match recover_journal(root, connectors, &path, &mut file, &mut recovered)
+                {
+                    Err(StorageError::Unfinished(unfinished)) => {
+                        break recovered.unfinished.push(unfinished);
+                    }
+                    ended => break ended?,
+                },
+                // Its run is still running, or another process is recovering it.
+                Err(TryLockError::WouldBlock) if patience.is_zero() => break,
+                Err(TryLockError::WouldBlock) if start.elapsed() >= patience => {
+                    return Err(StorageError::Busy { path });
+                }
+                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(5)),
+                Err(TryLockError::Error(error)) => {
+                    return Err(StorageError::io("lock", path)(error));
+                }
+            }
+        }
+    }
+    Ok(recovered)
+}
+
+/// Whether a run is publishing, or was killed while it published. `directory` has its state, and is in `.runi` or empty.
+pub fn is_publishing(root: &Path, directory: &str) -> Result<bool, StorageError> {
+    Ok(!journals(root, directory)?.is_empty())
+}
+
+fn journals(root: &Path, directory: &str) -> Result<Vec<PathBuf>, StorageError> {
+    let directory = state::readable_path(root, &format!("{directory}/publish"))?;
+    let entries =
+        if_found(std::fs::read_dir(&directory)).map_err(StorageError::io("read", &directory))?;
+    let paths = entries
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.map(|entry| entry.path()))
+        .collect::<io::Result<Vec<_>>>();
+    let mut paths = paths.map_err(StorageError::io("read", directory))?;
+    // The names start with the time, so this is the order of the publishes.
+    paths.sort_unstable();
+    Ok(paths)
+}
+
+/// `None` if another process has just removed the journal.
+fn open_journal(path: &Path) -> Result<Option<File>, StorageError> {
+    state::check_file(path)?;
+    if_found(open_to_lock(path)).map_err(StorageError::io("read", path))
+}
+
+/// Returns the decision, and why it is not trusted, as a phrase that continues "the journal …". `None` if the journal is incomplete. Then its
+/// publish has not started.
+fn read_journal(
+    root: &Path,
+    connectors: &Connectors,
+    path: &Path,
+    file: &mut File,
+) -> Result<Option<(Decision, Option<String>)>, StorageError> {
+    let mut text = Vec::new();
+    file.read_to_end(&mut text)
+        .map_err(StorageError::io("read", path))?;
+    let mut lines = text.split(|byte| *byte == b'\n');
+    let (text, given) = (
+        lines.next().unwrap_or_default(),
+        lines.next().unwrap_or_default(),
+    );
+    let Ok(mut decision) = serde_json::from_slice::<Decision>(text) else {
+        return Ok(None);
+    };
+    let here = root
+        .canonicalize()
+        .map_err(StorageError::io("read", root))?;
+    let is_sealed =
+        blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
+    let is_copy = decision.root != here && decision.root.exists();
+    let doubt = if !is_sealed {
+        Some("is not signed with your key".to_owned())
+    } else {
+        is_copy.then(|| {
+            format!(
+                "belongs to the workspace `{}`, from which this one was copied",
+                decision.root.display()
+            )
+        })
+    };
+    if decision.root != here {
+        for Step { prepared, .. } in &mut decision.steps {
+            if let Some(sink) = connectors
+                .named(&prepared.connector)
+                .and_then(Connector::sink)
+            {
+                sink.relocate(prepared, &decision.root, &here)?;
+            }
+        }
+    }
+    Ok(Some((decision, doubt)))
+}
+
+/// Carries out a journal. The caller must have its lock.
+fn recover_journal(
+    root: &Path,
+    connectors: &Connectors,
+    path: &Path,
+    file: &mut File,
+    recovered: &mut Recovered,
+) -> Result<(), StorageError> {
+    // Another process has already recovered it.
+    if !path.exists() {
+        return Ok(());
+    }
+    if let Some((decision, doubt)) = read_journal(root, connectors, path, file)? {
+        let is_trusted = doubt.is_none();
+        let record = match logged(root, decision.run.as_ref())? {
+            Some(record) => Some(record),
+            None => complete(root, connectors, path, &decision, doubt, recovered)?,
+        };
+        // The run may have been killed before it sent its alerts, or while it did.
+        if let (Some(record), Some(run)) = (record, &decision.run)
+            && record.alerts.is_empty()
+            && is_trusted
+        {
+            let sent = alerts::send_all(&run.alerts, &record, root);
+            if !sent.is_empty() {
+                RunLog::at(root).append_alerts(&record.run_id, &sent)?;
+            }
+        }
+    }
+    temp::remove(path).map(drop)
+}
+
+/// Publishes what is left, and adds the run to the run log.
+fn complete(
+    root: &Path,
+    connectors: &Connectors,
+    path: &Path,
+    decision: &Decision,
+    doubt: Option<String>,
+    recovered: &mut Recovered,
+) -> Result<Option<RunRecord>, StorageError> {
+    let Decision { steps, run, .. } = decision;
+    if let Some(reason) = doubt
+        && let Some(step) = forbidden_step(root, connectors, steps)?
+    {
+        return Err(StorageError::Untrusted {
+            path: path.to_owned(),
+            step,
+            reason,
+        });
+    }
+    let outcome = Outcome::of(steps, connectors).map_err(|error| {
+        let (missing, cause) = if let StorageError::Incomplete { paths, error } = error {
+            (paths, *error)
+        } else {
+            (Vec::new(), error)
+        };
+        let outputs = steps.iter().map(|step| step.output.path.clone()).collect();
+        let (code, message) = (cause.code(), cause.to_string());
+        StorageError::Unfinished(Unfinished {
+            journal: path.to_owned(),
+            outputs,
+            missing,
+            code,
+            message,
+        })
+    })?;
+    let mut record = run.as_ref().map(|run| run.record.clone());
+    // Also without a record, so that no file is written silently.
+    let slug = record
+        .as_ref()
+        .map(|record| record.slug.clone())
+        .unwrap_or_default();
+    if let Some(record) = &mut record {
+        let refused = outcome
+            .unwritten
+            .iter()
+            .filter(|output| output.reason != NotWritten::Unchanged);
+        recovered
+            .refused
+            .extend(refused.map(|output| (slug.clone(), output.clone())));
+        outcome.describe(record);
+        record.completed_at = Some(rfc3339(chrono::Utc::now()));
+        RunLog::at(root)
+            .append(record)
+            .map_err(|error| StorageError::NotLogged {
+                done: "the outputs of an earlier run are published",
+                what: "the run log",
+                next: "solve this problem and run again",
+                error: Box::new(error),
+            })?;
+    }
+    recovered.completed.push(slug);
+    Ok(record)
+}
+
+/// The final record of a run in the run log. If it exists, all outputs of the run are published.
+fn logged(root: &Path, run: Option<&Running>) -> Result<Option<RunRecord>, StorageError> {
+    let Some(Running { record, .. }) = run else {
+        return Ok(None);
+    };
+    let is_final = |known: &RunRecord| {
+        known
+            .error
+            .as_ref()
+            .is_none_or(|error| error.code != INCOMPLETE_PUBLISH.id)
+    };
+    Ok(RunLog::at(root)
+        .records()?
+        .into_iter()
+        .find(|known| known.run_id == record.run_id && is_final(known)))
+}
+
+/// The result of [`sweep`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SweepReport {
+    /// Publishes of other runs.
+    pub publishes: Recovered,
+    /// The number of removed temporary files.
+    pub files: usize,
+}
+
+/// Recovers from killed runs: completes their publishes and removes their temporary files.
+///
+/// # Errors
+/// As [`recover`].
+pub fn sweep(root: &Path, connectors: &Connectors) -> Result<SweepReport, StorageError> {
+    let publishes = recover(root, connectors)?;
+    Ok(SweepReport {
+        publishes,
+        files: temp::sweep(root)?,
+    })
+}

@@ -1,0 +1,287 @@
+//! Claims outputs, so that only one run writes to each of them.
+//!
+//! A claim is a locked file beside the output. So all workspaces that write to the same place see it, on one machine or on a shared disk. The
+//! system releases the lock when a process ends: a claim without a lock belongs to a killed run. If this run was publishing, the claim
+//! contains its workspace, which has a journal. The next run first completes this publish.
+
+use super::journal;
+use crate::connector::Connectors;
+use crate::error::{StorageError, if_found};
+use crate::temp::{
+    DIRECTORY, TRIES, TempList, create_in, name_of, open_to_lock, remove, remove_if_empty,
+};
+use runi_model::lock;
+use runi_state as state;
+use runi_state::UserKey;
+use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions, TryLockError};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use uuid::Uuid;
+
+const PREFIX: &str = "claim-";
+
+/// A sweep may lock a claim for a moment.
+const WAIT: Duration = Duration::from_millis(10);
+const WAITS: usize = 5;
+
+/// The right to write an output, until the file is removed.
+#[derive(Debug)]
+pub struct Claim {
+    pub path: PathBuf,
+    /// The names of all staged files of this output start with this.
+    output: String,
+    file: File,
+    /// Whether the file has the workspace.
+    is_named: AtomicBool,
+    /// Whether a publish journal needs the file.
+    is_needed: AtomicBool,
+}
+
+/// The claims of runs that publish one after the other. They can write to the same table at the same time.
+#[derive(Debug, Clone, Default)]
+pub struct Claims(Arc<Mutex<BTreeMap<PathBuf, Shared>>>);
+
+/// A claim, and the number of sinks that use it.
+type Shared = (Arc<Claim>, usize);
+
+impl Claims {
+    /// As [`Claim::take`], but shares a claim that one of these runs has. Call [`Claims::release`] once for each result.
+    pub fn take(
+        &self,
+        root: &Path,
+        target: &Path,
+        place: &Path,
+        list: &mut TempList,
+        recovery: &Connectors,
+    ) -> Result<Arc<Claim>, StorageError> {
+        let mut claims = lock(&self.0);
+        if let Some((claim, users)) = claims.get_mut(target) {
+            list.add(&claim.path)?;
+            *users += 1;
+            return Ok(Arc::clone(claim));
+        }
+        let claim = Arc::new(Claim::take(root, target, place, list, recovery)?);
+        claims.insert(target.to_owned(), (Arc::clone(&claim), 1));
+        Ok(claim)
+    }
+
+    /// Gives up a claim. Its file stays if a publish journal needs it. Returns false if the file should be removed, but this has failed.
+    pub fn release(&self, target: &Path, is_needed: bool) -> bool {
+        let mut claims = lock(&self.0);
+        let Some((claim, users)) = claims.get_mut(target) else {
+            return true;
+        };
+        claim.is_needed.fetch_or(is_needed, Relaxed);
+        *users -= 1;
+        if *users > 0 {
+            return true;
+        }
+        // Remove the file before its lock is free, because it belongs to the next run then.
+        let is_done = claim.is_needed.load(Relaxed)
+            || remove(&claim.path).is_ok() && remove_if_empty(&claim.path).is_ok();
+        claims.remove(target);
+        is_done
+    }
+}
+
+impl Claim {
+    fn new(path: PathBuf, output: String, file: File) -> Self {
+        Self {
+            path,
+            output,
+            file,
+            is_named: AtomicBool::new(false),
+            is_needed: AtomicBool::new(false),
+        }
+    }
+
+    /// Claims `target`, which must be a resolved path, for a run of the workspace `root`. The claim is beside the files in `place`. If a
+    /// killed run has claimed the target before, this first completes its publish.
+    ///
+    /// # Errors
+    /// [`StorageError::Busy`] if another run has the claim.
+    fn take(
+        root: &Path,
+        target: &Path,
+        place: &Path,
+        list: &mut TempList,
+        recovery: &Connectors,
+    ) -> Result<Self, StorageError> {
+        // The files of all object stores are staged in one place, so their whole address counts.
+        let name = if crate::path::address(target).is_some() {
+            target.as_os_str()
+        } else {
+            target.file_name().unwrap_or_default()
+        };
+        let name = blake3::hash(name.as_encoded_bytes()).to_hex();
+        let output = name.get(..16).unwrap_or_default().to_owned();
+        let path = place.join(DIRECTORY).join(format!("{PREFIX}{output}"));
+        list.add(&path)?;
+        let (mut waits, mut tries) = (0, 0);
+        while waits < WAITS && tries < TRIES {
+            let (mut file, is_new) = create_in(place, |_| create_or_open(&path))
+                .map_err(StorageError::io("write", target))?;
+            match file.try_lock() {
+                Ok(()) if !state::is_at(&file, &path) => tries += 1,
+                Ok(()) if is_new => return Ok(Self::new(path, output, file)),
+                Ok(()) => {
+                    clear(root, target, &path, &mut file, &output, recovery)?;
+                    tries += 1;
+                }
+                Err(TryLockError::WouldBlock) => {
+                    waits += 1;
+                    std::thread::sleep(WAIT);
+                }
+                Err(TryLockError::Error(error)) => {
+                    // Some network file systems have no locks. A publish still notices when somebody else has changed the target.
+                    tracing::warn!(path = %target.display(), %error, "cannot lock an output, so another run may write to it too");
+                    return Ok(Self::new(path, output, file));
+                }
+            }
+        }
+        Err(StorageError::Busy {
+            path: target.to_owned(),
+        })
+    }
+
+    /// Writes the workspace of the run into the claim. Call this before the run can have a journal.
+    pub fn name_workspace(&self, root: &Path) -> Result<(), StorageError> {
+        if self.is_named.load(Relaxed) {
+            return Ok(());
+        }
+        // Inside of the workspace, its path is relative, so that it stays valid when the workspace is moved.
+        let inside = self
+            .path
+            .parent()
+            .and_then(|directory| directory.strip_prefix(root).ok());
+        let home = inside.map_or_else(
+            || root.to_owned(),
+            |inside| inside.components().map(|_| "..").collect(),
+        );
+        let mut text = home.as_os_str().as_encoded_bytes().to_vec();
+        if let Some(seal) = seal(root, &text) {
+            text.push(b'\0');
+            text.extend(seal.to_hex().bytes());
+        }
+        (&self.file)
+            .write_all(&text)
+            .map_err(StorageError::io("write", &self.path))?;
+        self.is_named.store(true, Relaxed);
+        Ok(())
+    }
+
+    /// A unique path for a staged file of the output.
+    pub fn staged_path(&self) -> PathBuf {
+        self.path
+            .with_file_name(format!("{}-{}", self.output, Uuid::now_v7().simple()))
+    }
+}
+
+/// Also returns whether the file is new.
+fn create_or_open(path: &Path) -> io::Result<(File, bool)> {
+    match OpenOptions::new().create_new(true).write(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            state::check_file(path).map_err(|error| error.source)?;
+            Ok((open_to_lock(path)?, false))
+        }
+        created => Ok((created?, true)),
+    }
+}
+
+/// Completes the publish of a killed run, or removes its staged files if nobody can complete it. Then removes its claim, whose lock the caller
+/// must have.
+fn clear(
+    root: &Path,
+    target: &Path,
+    path: &Path,
+    claim: &mut File,
+    output: &str,
+    recovery: &Connectors,
+) -> Result<(), StorageError> {
+    let is_abandoned =
+        match Home::read(root, path, claim).map_err(StorageError::io("read", path))? {
+            Some(home) => {
+                journal::recover_abandoned(root, &home.path, target, recovery)? && home.is_here
+            }
+            None => true,
+        };
+    if is_abandoned {
+        // The list of these files may be gone, together with the state of the workspace.
+        let directory = path.parent().unwrap_or(path);
+        for entry in std::fs::read_dir(directory).map_err(StorageError::io("read", directory))? {
+            let entry = entry.map_err(StorageError::io("read", directory))?;
+            if entry
+                .file_name()
+                .as_encoded_bytes()
+                .starts_with(output.as_bytes())
+            {
+                remove(&entry.path())?;
+            }
+        }
+    }
+    remove(path).map(drop)
+}
+
+/// The workspace in a claim.
+struct Home {
+    path: PathBuf,
+    /// Whether it is on this machine. On a shared disk, other machines can have another workspace with the same path.
+    is_here: bool,
+}
+
+impl Home {
+    /// `None` if the run of the claim has no journal.
+    fn read(root: &Path, path: &Path, claim: &mut File) -> io::Result<Option<Self>> {
+        let mut text = Vec::new();
+        claim.read_to_end(&mut text)?;
+        let mut parts = text.split(|byte| *byte == b'\0');
+        let (name, given) = (
+            parts.next().unwrap_or_default(),
+            parts.next().unwrap_or_default(),
+        );
+        let Some(home) = name_of(name).filter(|name| !name.is_empty()) else {
+            return Ok(None);
+        };
+        let home = path.parent().unwrap_or(path).join(home);
+        let path = home.canonicalize().unwrap_or(home);
+        let is_sealed =
+            blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, name) == Some(given));
+        Ok(Some(Self {
+            is_here: is_sealed && path.is_dir(),
+            path,
+        }))
+    }
+}
+
+/// Proves that this user has written a claim on this machine.
+fn seal(root: &Path, home: &[u8]) -> Option<blake3::Hash> {
+    Some(UserKey::for_workspace(root)?.seal("claim", home))
+}
+
+/// Whether a temporary file is a claim.
+pub(crate) fn is_claim(path: &Path) -> bool {
+    path.file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()))
+}
+
+/// Removes a claim, if it belongs to a killed run of the workspace `root`, which must be a resolved path.
+pub(crate) fn remove_dead(root: &Path, path: &Path) -> Result<(), StorageError> {
+    state::check_file(path)?;
+    let Some(mut claim) = if_found(open_to_lock(path)).map_err(StorageError::io("read", path))?
+    else {
+        return Ok(());
+    };
+    let is_dead = claim.try_lock().is_ok() && state::is_at(&claim, path);
+    let is_ours = Home::read(root, path, &mut claim)
+        .is_ok_and(|home| home.is_none_or(|home| home.path == root));
+    if is_dead && is_ours {
+        remove(path).map(drop)
+    } else {
+        Ok(())
+    }
+}

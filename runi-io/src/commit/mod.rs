@@ -1,0 +1,240 @@
+//! Coordinates the two-phase commit over all outputs of a run.
+//!
+//! ```text
+//! prepare   each sink checks that it can commit, and returns what it needs to do so
+//! decide    the journal is synced to disk; until then, an error leaves all outputs unchanged
+//! commit    each sink makes its output visible; any process can repeat this from the journal
+//! ```
+//!
+//! [`sweep`] removes the staged files of runs that crashed before the decision, and [`recover`]
+//! rolls forward those that crashed after it.
+
+mod journal;
+pub(crate) mod lock;
+mod trust;
+
+pub use journal::{PublishJournal, Recovered, SweepReport, is_publishing, recover, sweep};
+pub use lock::{Claim, Claims};
+
+use crate::connector::{Connector, Connectors, DeliveryGuarantee};
+use crate::error::StorageError;
+use crate::sink::{Batch, Ending, PreparedCommit, Published, Staged};
+use journal::Decision;
+use runi_model::ir::AlertNode;
+use runi_model::record::{FileRecord, RunError, RunRecord, RunStatus, UnwrittenRecord};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::path::Path;
+
+/// One output in a publish journal.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Step {
+    pub(crate) output: FileRecord,
+    #[serde(flatten)]
+    pub(crate) prepared: PreparedCommit,
+}
+
+/// A run that is not in the run log yet. If it is killed, the next run adds it and sends its alerts.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Running {
+    /// The record that the run will have if it succeeds.
+    pub record: RunRecord,
+    pub alerts: Vec<AlertNode>,
+}
+
+/// What a publish has done.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub written: Vec<FileRecord>,
+    pub unwritten: Vec<UnwrittenRecord>,
+}
+
+/// Publishes all outputs of a run, which are given with the names of their sinks.
+///
+/// The caller removes the returned journal after it has written the run log. If the process is killed before, the next run completes the
+/// publish. `run` is `None` if the run is not added to the run log.
+///
+/// # Errors
+/// [`StorageError::Incomplete`] when the run has decided to publish, but some outputs could not be published. The next run completes this.
+/// After any other error, all outputs are as before.
+pub fn publish(
+    root: &Path,
+    connectors: &Connectors,
+    mut outputs: Vec<(String, Staged)>,
+    batch: &Batch,
+    run: Option<Running>,
+) -> Result<(Outcome, PublishJournal), StorageError> {
+    let prepare = |(name, output): &mut (String, Staged)| {
+        let Published {
+            path,
+            bytes,
+            digest,
+            rows,
+        } = output.published();
+        let path = crate::source::local::display_path(root, &path);
+        Ok(Step {
+            output: FileRecord {
+                name: name.clone(),
+                path,
+                bytes,
+                digest,
+                rows,
+            },
+            prepared: output.prepare(batch)?,
+        })
+    };
+    let steps = outputs
+        .iter_mut()
+        .map(prepare)
+        .collect::<Result<Vec<_>, StorageError>>()?;
+    let decision = Decision {
+        root: root
+            .canonicalize()
+            .map_err(StorageError::io("read", root))?,
+        steps,
+        run,
+    };
+    let journal = PublishJournal::write(root, &decision);
+    if matches!(journal, Ok(_) | Err(StorageError::Incomplete { .. })) {
+        outputs.iter_mut().for_each(|(_, output)| output.keep(true));
+    }
+    let mut journal = journal?;
+    journal.outputs = outputs.into_iter().map(|(_, output)| output).collect();
+    let outcome = Outcome::of(&decision.steps, connectors)?;
+    Ok((outcome, journal))
+}
+
+/// The order in which connectors commit. Checkpoints come last: if the node is lost along with its
+/// journal, the next run then repeats rows instead of skipping them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum CommitPhase {
+    AtLeastOnce,
+    WithoutCheckpoint,
+    WithCheckpoint,
+}
+
+/// Groups the steps, with their indexes, by connector, which may commit them in one transaction.
+fn commit_order<'a>(
+    steps: &'a [Step],
+    connectors: &Connectors,
+) -> BTreeMap<(CommitPhase, &'a str), BTreeMap<usize, &'a Step>> {
+    let mut groups: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for (index, step) in steps.iter().enumerate() {
+        let name = step.prepared.connector.as_str();
+        let phase = match connectors.named(name) {
+            Some(found) if found.delivery() == DeliveryGuarantee::AtLeastOnce => {
+                CommitPhase::AtLeastOnce
+            }
+            Some(found) if found.checkpoints().is_some() => CommitPhase::WithCheckpoint,
+            _ => CommitPhase::WithoutCheckpoint,
+        };
+        groups.entry((phase, name)).or_default().insert(index, step);
+    }
+    groups
+}
+
+impl Outcome {
+    /// Publishes all outputs of a decision that are not published yet.
+    pub fn of(steps: &[Step], connectors: &Connectors) -> Result<Self, StorageError> {
+        let mut endings: BTreeMap<usize, Ending> = BTreeMap::new();
+        let mut failed: Option<StorageError> = None;
+        for ((phase, name), group) in commit_order(steps, connectors) {
+            let results = match connectors.named(name).and_then(Connector::sink) {
+                Some(sink) => {
+                    sink.commit(group.values().map(|step| step.prepared.clone()).collect())
+                }
+                None => group
+                    .values()
+                    .map(|step| {
+                        Err(StorageError::NoConnector {
+                            path: step.output.path.clone(),
+                        })
+                    })
+                    .collect(),
+            };
+
+            for (index, result) in group.into_keys().zip(results) {
+                match result {
+                    Ok(ending) => {
+                        endings.insert(index, ending);
+                    }
+                    Err(error) => {
+                        failed.get_or_insert(error);
+                    }
+                }
+            }
+
+            // Other failures do not hold up the remaining outputs.
+            if phase == CommitPhase::AtLeastOnce && failed.is_some() {
+                break;
+            }
+        }
+
+        let missing = steps
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| !endings.contains_key(at));
+        let missing: Vec<String> = missing.map(|(_, step)| step.output.path.clone()).collect();
+        if !missing.is_empty() {
+            let error = failed.unwrap_or_else(|| {
+                StorageError::bug(
+                    "cannot publish the outputs",
+                    "a connector did not report all of them",
+                )
+            });
+            return Err(StorageError::Incomplete {
+                paths: missing,
+                error: Box::new(error),
+            });
+        }
+        let mut outcome = Self::default();
+        for (Step { output, .. }, ending) in steps.iter().zip(endings.into_values()) {
+            match ending {
+                Ending::Published => outcome.written.push(output.clone()),
+                Ending::NotWritten(reason) => {
+                    outcome.unwritten.push(UnwrittenRecord {
+                        name: output.name.clone(),
+                        path: output.path.clone(),
+                        reason,
+                    });
+                }
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// The error of a run whose outputs were refused.
+    pub fn error(&self, record: &RunRecord) -> Option<StorageError> {
+        let refused = self
+            .unwritten
+            .iter()
+            .filter_map(|output| Some(format!("`{}` {}", output.path, output.reason.message()?)));
+        let refused: Vec<String> = refused.collect();
+        let again = match &record.interval {
+            Some(interval) => format!(
+                "{} --start {interval} --end {interval} --rerun",
+                record.slug
+            ),
+            None => record.slug.clone(),
+        };
+        (!refused.is_empty()).then(|| StorageError::Refused {
+            reasons: refused.join("; "),
+            again,
+        })
+    }
+
+    /// Adds the outputs to the record of the run.
+    pub fn describe(self, record: &mut RunRecord) {
+        if let Some(error) = self.error(record)
+            && record.error.is_none()
+        {
+            record.status = RunStatus::Failed;
+            record.error = Some(RunError {
+                code: error.code().to_owned(),
+                message: error.to_string(),
+            });
+        }
+        (record.outputs, record.unwritten) = (self.written, self.unwritten);
+    }
+}

@@ -1,0 +1,59 @@
+//! Reads a place from its start to its end, outside of a run.
+
+use super::registry::Connectors;
+use crate::error::StorageError;
+use crate::source::{Decoded, InputFile, OpenSource, ReadOptions, SourceSpec};
+use crate::types::from_arrow;
+use arrow::datatypes::Schema;
+use runi_model::contract::{Contract, Field};
+use runi_model::types::DataType;
+
+/// A contract without rules, to read what a sink has written.
+pub fn contract_of(name: &str, schema: &Schema) -> Contract {
+    let fields = schema.fields().iter().map(|field| {
+        Field::new(
+            field.name(),
+            from_arrow(field.data_type()).unwrap_or(DataType::String),
+        )
+    });
+    Contract {
+        fields: fields.collect(),
+        ..Contract::new(name)
+    }
+}
+
+/// Reads exactly this location, even if the environment has a place of its own. See [`drain`].
+pub fn read_all<E: From<StorageError>>(
+    connectors: &Connectors,
+    spec: &SourceSpec<'_>,
+    each: &mut dyn FnMut(Decoded) -> Result<(), E>,
+) -> Result<Vec<InputFile>, E> {
+    let key = connectors.key(spec.location)?;
+    drain(
+        connectors.get(spec.location)?.read(
+            &SourceSpec {
+                key: key.as_ref(),
+                ..*spec
+            },
+            &ReadOptions::default(),
+        ),
+        each,
+    )
+}
+
+/// Calls `each` with all batches, and returns the files. There are none if nothing exists at the place.
+pub fn drain<E: From<StorageError>>(
+    source: Result<OpenSource, StorageError>,
+    each: &mut dyn FnMut(Decoded) -> Result<(), E>,
+) -> Result<Vec<InputFile>, E> {
+    let source = match source {
+        Err(StorageError::NoInput { .. }) => return Ok(Vec::new()),
+        source => source?,
+    };
+    while let Some(mut piece) = source.reader.next()? {
+        while let Some(decoded) = piece.next_batch()? {
+            each(decoded)?;
+        }
+    }
+    Ok(source.reader.finish()?)
+}

@@ -1,0 +1,111 @@
+//! Permanent removal of a data subject's rows from a table.
+
+use crate::error::StorageError;
+use arrow::array::RecordBatch;
+use arrow::buffer::BooleanBuffer;
+use runi_model::ir::Location;
+use serde::Serialize;
+use std::fmt::Debug;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// Selects the rows of a data subject.
+pub trait ErasureFilter: Send {
+    /// The columns that identify the subject.
+    fn columns(&self) -> Vec<&String>;
+
+    /// Whether [`ErasureFilter::sift`] needs this column to decide.
+    fn needs(&self, column: &str) -> bool;
+
+    /// Whether a column that no sink writes any more may still identify the subject. Matches in
+    /// such a column are only reported.
+    fn suspects(&self, column: &str) -> bool;
+
+    /// Classifies each row. A column may be missing, or have its values as strings.
+    ///
+    /// # Errors
+    /// After an interrupt, and when a value cannot be converted to a string.
+    fn sift(&mut self, batch: &RecordBatch) -> Result<Sifted, StorageError>;
+}
+
+/// The table that an [`Eraser`] works on.
+#[derive(Clone, Copy)]
+pub struct ErasureSpec<'a> {
+    /// The workspace.
+    pub root: &'a Path,
+    pub location: &'a Location,
+    pub interrupt: &'a Arc<AtomicBool>,
+    /// Versioned tables call this after they are locked and before they delete old versions, which
+    /// an incremental reader may still need. An error cancels the erasure.
+    pub before_purge: &'a dyn Fn() -> Result<(), StorageError>,
+}
+
+/// Deletes rows in place. Plain files do not need this, because the engine rewrites them.
+pub trait Eraser: Debug + Send + Sync {
+    /// Counts the matching rows. A missing table has none.
+    ///
+    /// # Errors
+    /// When the table exists but cannot be read.
+    fn search(
+        &self,
+        spec: &ErasureSpec<'_>,
+        filter: &mut dyn ErasureFilter,
+    ) -> Result<Found, StorageError>;
+
+    /// Deletes the matching rows atomically, and counts them.
+    ///
+    /// # Errors
+    /// When the table cannot be changed, or a run is writing to it.
+    fn erase(
+        &self,
+        spec: &ErasureSpec<'_>,
+        filter: &mut dyn ErasureFilter,
+    ) -> Result<Found, StorageError>;
+
+    /// Tells the user where the system retains deleted rows, such as in a write-ahead log.
+    fn retention_note(&self, _location: &Location) -> Option<&'static str> {
+        None
+    }
+}
+
+/// One bit for each row.
+pub struct Sifted {
+    pub own: BooleanBuffer,
+    /// The rows that name the person, but may be about somebody else.
+    pub shared: BooleanBuffer,
+}
+
+/// The rows of a place that have to do with the person.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Found {
+    pub rows: u64,
+    /// Those in earlier versions of a Delta table, or behind a deletion vector.
+    pub old_rows: u64,
+    /// Those that name the person, but may be about somebody else. They stay.
+    pub shared_rows: u64,
+    /// Whether the log of a Delta table has a path that names the person.
+    #[serde(skip)]
+    pub is_in_paths: bool,
+}
+
+impl Found {
+    pub fn add(&mut self, other: Self) {
+        self.rows += other.rows;
+        self.old_rows += other.old_rows;
+        self.shared_rows += other.shared_rows;
+        self.is_in_paths |= other.is_in_paths;
+    }
+
+    /// Adds a batch, and returns the person's own rows.
+    pub fn count(&mut self, sifted: Sifted) -> arrow::buffer::BooleanBuffer {
+        self.rows += sifted.own.count_set_bits() as u64;
+        self.shared_rows += sifted.shared.count_set_bits() as u64;
+        sifted.own
+    }
+
+    #[must_use]
+    pub fn own(&self) -> u64 {
+        self.rows + self.old_rows
+    }
+}

@@ -1,0 +1,259 @@
+//! Connectors read and write one kind of storage each.
+//!
+//! A [`Connector`] is a set of small traits. Implement the ones that the storage supports:
+//!
+//! | Trait | Enables |
+//! |---|---|
+//! | [`Source`] | `@source` |
+//! | [`TransactionalSink`] | `@sink`, through a two-phase commit |
+//! | [`CheckpointStore`] | the sink of a scenario with `since=`, or of a stream |
+//! | [`MarkerStore`] | backfills that skip completed intervals |
+//! | [`LogSource`] | streams that read by offset |
+//! | [`ChangeSource`] | change data capture |
+//! | [`Eraser`] | erasure in place |
+//! | [`TableMaintenance`] | compaction during a stream |
+//!
+//! All methods are synchronous, but may be called from inside a Tokio runtime. Run asynchronous
+//! clients through [`crate::runtime`].
+//!
+//! The error variant determines the exit code and the help text:
+//!
+//! | Problem | Error |
+//! |---|---|
+//! | The location does not exist | [`StorageError::NoInput`] |
+//! | Its content is corrupt | [`SourceSpec::bad_input`] |
+//! | The operating system or the service fails | [`StorageError::io`] |
+//! | Another run is writing to it | [`StorageError::Busy`] |
+//! | It cannot store the rows, or lacks an option of the sink | [`StorageError::sink`] |
+
+mod drain;
+mod erasure;
+mod maintenance;
+mod redirect;
+mod registry;
+mod state;
+
+pub use drain::{contract_of, drain, read_all};
+pub use erasure::{Eraser, ErasureFilter, ErasureSpec, Found, Sifted};
+pub use maintenance::{PendingCompaction, TableMaintenance};
+pub use redirect::OwnPlace;
+pub use registry::Connectors;
+pub use state::{CheckpointStore, Done, MarkerStore, NOTES, Target, parse};
+
+use crate::error::StorageError;
+use crate::sink::journaled::Journaled;
+use crate::sink::{DynSink, Sink, SinkSpec, TransactionalSink};
+use crate::source::{
+    ChangeSource, DataFile, LogSource, OpenSource, ReadOptions, Source, SourceSpec,
+};
+use runi_model::ir::Location;
+use std::fmt::Debug;
+use std::sync::Arc;
+
+/// What happens to rows if a commit is repeated after a crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeliveryGuarantee {
+    /// The target may receive them twice, as a Kafka topic does.
+    AtLeastOnce,
+    /// The target has them once.
+    ExactlyOnce,
+}
+
+/// One kind of storage: the locations that it handles, and the traits that it implements.
+#[derive(Debug, Clone)]
+pub struct Connector {
+    name: &'static str,
+    handles: fn(&Location) -> bool,
+    delivery: DeliveryGuarantee,
+    sink: Option<Arc<DynSink>>,
+    source: Option<Arc<dyn Source>>,
+    checkpoints: Option<Arc<dyn CheckpointStore>>,
+    markers: Option<Arc<dyn MarkerStore>>,
+    log: Option<Arc<dyn LogSource>>,
+    changes: Option<Arc<dyn ChangeSource>>,
+    eraser: Option<Arc<dyn Eraser>>,
+    maintenance: Option<Arc<dyn TableMaintenance>>,
+}
+
+impl Connector {
+    /// Creates a connector without capabilities. `name` identifies it in commit journals, so it must
+    /// be unique and stable.
+    #[must_use]
+    pub fn new(name: &'static str, handles: fn(&Location) -> bool) -> Self {
+        Self {
+            name,
+            handles,
+            delivery: DeliveryGuarantee::ExactlyOnce,
+            sink: None,
+            source: None,
+            checkpoints: None,
+            markers: None,
+            log: None,
+            changes: None,
+            eraser: None,
+            maintenance: None,
+        }
+    }
+
+    /// Makes the locations writable.
+    #[must_use]
+    pub fn with_sink(
+        mut self,
+        sink: Arc<impl TransactionalSink + 'static>,
+        delivery: DeliveryGuarantee,
+    ) -> Self {
+        self.sink = Some(Arc::new(Journaled {
+            connector: self.name,
+            inner: sink,
+        }));
+        self.delivery = delivery;
+        self
+    }
+
+    /// Makes the locations readable.
+    #[must_use]
+    pub fn with_source(mut self, source: Arc<dyn Source>) -> Self {
+        self.source = Some(source);
+        self
+    }
+
+    /// Lets the sinks store checkpoints for `since=` and streams.
+    #[must_use]
+    pub fn with_checkpoints(mut self, checkpoints: Arc<dyn CheckpointStore>) -> Self {
+        self.checkpoints = Some(checkpoints);
+        self
+    }
+
+    /// Lets the sinks record intervals. Without this, every interval counts as missing.
+    #[must_use]
+    pub fn with_markers(mut self, markers: Arc<dyn MarkerStore>) -> Self {
+        self.markers = Some(markers);
+        self
+    }
+
+    /// Lets streams read the locations by offset.
+    #[must_use]
+    pub fn with_log(mut self, log: Arc<dyn LogSource>) -> Self {
+        self.log = Some(log);
+        self
+    }
+
+    /// Enables change data capture.
+    #[must_use]
+    pub fn with_changes(mut self, changes: Arc<dyn ChangeSource>) -> Self {
+        self.changes = Some(changes);
+        self
+    }
+
+    /// Lets an erasure delete rows in place.
+    #[must_use]
+    pub fn with_eraser(mut self, eraser: Arc<dyn Eraser>) -> Self {
+        self.eraser = Some(eraser);
+        self
+    }
+
+    /// Lets streams compact their tables.
+    #[must_use]
+    pub fn with_maintenance(mut self, maintenance: Arc<dyn TableMaintenance>) -> Self {
+        self.maintenance = Some(maintenance);
+        self
+    }
+
+    /// The guarantee of [`Connector::sink`].
+    #[must_use]
+    pub fn delivery(&self) -> DeliveryGuarantee {
+        self.delivery
+    }
+
+    /// The [`TransactionalSink`], if the connector has one.
+    #[must_use]
+    pub fn sink(&self) -> Option<&DynSink> {
+        self.sink.as_deref()
+    }
+
+    /// The [`Source`], if the connector has one.
+    #[must_use]
+    pub fn source(&self) -> Option<&dyn Source> {
+        self.source.as_deref()
+    }
+
+    /// The [`CheckpointStore`], if the connector has one.
+    #[must_use]
+    pub fn checkpoints(&self) -> Option<&dyn CheckpointStore> {
+        self.checkpoints.as_deref()
+    }
+
+    /// The [`MarkerStore`], if the connector has one.
+    #[must_use]
+    pub fn markers(&self) -> Option<&dyn MarkerStore> {
+        self.markers.as_deref()
+    }
+
+    /// The [`LogSource`], if the connector has one.
+    #[must_use]
+    pub fn log(&self) -> Option<&dyn LogSource> {
+        self.log.as_deref()
+    }
+
+    /// The [`ChangeSource`], if the connector has one.
+    #[must_use]
+    pub fn changes(&self) -> Option<&dyn ChangeSource> {
+        self.changes.as_deref()
+    }
+
+    /// The [`Eraser`], if the connector has one.
+    #[must_use]
+    pub fn eraser(&self) -> Option<&dyn Eraser> {
+        self.eraser.as_deref()
+    }
+
+    /// The [`TableMaintenance`], if the connector has one.
+    #[must_use]
+    pub fn maintenance(&self) -> Option<&dyn TableMaintenance> {
+        self.maintenance.as_deref()
+    }
+
+    /// Shorthand for [`Source::read`].
+    ///
+    /// # Errors
+    /// Also fails if the connector is write-only.
+    pub fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, StorageError> {
+        self.source()
+            .ok_or_else(|| StorageError::no_connector(spec.location))?
+            .read(spec, options)
+    }
+
+    /// Shorthand for [`TransactionalSink::begin`].
+    ///
+    /// # Errors
+    /// Also fails if the connector is read-only.
+    pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+        self.sink()
+            .ok_or_else(|| StorageError::no_connector(spec.location))?
+            .begin(spec)
+    }
+
+    /// The files of a source. Empty if it does not exist, or does not consist of files.
+    ///
+    /// # Errors
+    /// When the files cannot be listed.
+    pub fn existing_files(&self, spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
+        match self.source().map(|source| source.files(spec)) {
+            None | Some(Err(StorageError::NoInput { .. })) => Ok(Vec::new()),
+            Some(files) => Ok(files?.unwrap_or_default()),
+        }
+    }
+}
+
+/// Explains why a sink cannot replace rows that the table `referencing` has a cascading key to.
+pub fn cascade_refusal(referencing: &str) -> String {
+    format!(
+        "this run deletes rows and inserts them again, so a foreign key with `on delete` would \
+         delete or change rows of the table `{referencing}`; write `mode=merge`, with a unique key \
+         of the table as the `@key` of the contract"
+    )
+}

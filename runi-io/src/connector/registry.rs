@@ -1,0 +1,224 @@
+//! Resolves locations to connectors.
+
+use super::Connector;
+use super::redirect::OwnPlace;
+use crate::error::StorageError;
+use crate::secret::file_key::FileKeys;
+use crate::secret::{FileKey, SecretOrigin};
+use crate::sink::{DynSink, Sink, SinkSpec};
+use crate::source::{DataFile, OpenSource, ReadOptions, SourceSpec, content};
+use runi_model::ir::{Location, WriteMode};
+use std::path::Path;
+use std::sync::Arc;
+
+/// The connectors of a run. The default registry is empty.
+#[derive(Debug, Clone, Default)]
+pub struct Connectors {
+    registered: Vec<Connector>,
+    /// Where sinks write instead of their own places. Sources read there what exists.
+    outputs: Option<OwnPlace>,
+    /// Whether only sources use `outputs`.
+    writes_in_place: bool,
+    keys: FileKeys,
+}
+
+impl Connectors {
+    /// Registers a connector. If several handle a location, the last one wins.
+    #[must_use]
+    pub fn with(mut self, connector: Connector) -> Self {
+        self.registered.push(connector);
+        self
+    }
+
+    /// Applies [`Source::for_run`](crate::source::Source::for_run) to each connector.
+    #[must_use]
+    pub fn for_run(&self) -> Self {
+        let mut scoped = self.clone();
+        for connector in &mut scoped.registered {
+            if let Some(own) = connector.source().and_then(|source| source.for_run()) {
+                connector.source = Some(own);
+            }
+        }
+        scoped
+    }
+
+    /// Wraps the sink of every connector, for example to inject faults.
+    #[must_use]
+    pub fn map_sinks(mut self, wrap: impl Fn(Arc<DynSink>) -> Arc<DynSink>) -> Self {
+        for connector in &mut self.registered {
+            connector.sink = connector.sink.take().map(&wrap);
+        }
+        self
+    }
+
+    /// Lets all sinks write to another place than their own. Sources read there what exists, and everything else from its own place.
+    #[must_use]
+    pub fn with_outputs(self, outputs: OwnPlace) -> Self {
+        Self {
+            outputs: Some(outputs),
+            ..self
+        }
+    }
+
+    /// Where the keys of encrypted files come from, by the references of their secrets. `root` is the workspace.
+    #[must_use]
+    pub fn with_secrets(
+        self,
+        root: &Path,
+        origin: impl Fn(&str) -> Option<SecretOrigin> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            keys: FileKeys::new(root, origin),
+            ..self
+        }
+    }
+
+    /// The key of the files at a location, if they are encrypted.
+    ///
+    /// # Errors
+    /// When there is no such secret, or it is not a key.
+    pub fn key(&self, location: &Location) -> Result<Option<FileKey>, StorageError> {
+        location
+            .encryption_key()
+            .map(|reference| self.keys.find(reference))
+            .transpose()
+    }
+
+    /// The path that a scenario has for an output at `path`.
+    pub fn declared_path<'a>(&self, path: &'a str) -> &'a str {
+        let inside = self
+            .outputs
+            .as_ref()
+            .and_then(|outputs| path.strip_prefix(outputs.path.trim_end_matches('/')));
+        inside.map_or(path, |inside| inside.trim_start_matches('/'))
+    }
+
+    /// For sinks that only serve a command, such as the rows of `runi show`.
+    pub fn writing_in_place(self) -> Self {
+        Self {
+            writes_in_place: true,
+            ..self
+        }
+    }
+
+    /// The connector of a location.
+    ///
+    /// # Errors
+    /// When no connector handles it.
+    pub fn get(&self, location: &Location) -> Result<&Connector, StorageError> {
+        self.registered
+            .iter()
+            .rfind(|connector| (connector.handles)(location))
+            .ok_or_else(|| StorageError::no_connector(location))
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<&Connector> {
+        self.registered
+            .iter()
+            .rfind(|connector| connector.name == name)
+    }
+
+    /// An opaque string that changes with the rows of a source. `None` if it is unknown, and after an
+    /// error, which reading the source reports.
+    #[must_use]
+    pub fn version(&self, spec: &SourceSpec<'_>) -> Option<String> {
+        if spec.location.format.is_table() {
+            // With redirected outputs, the run may read another table than this one.
+            let source = self
+                .get(spec.location)
+                .ok()?
+                .source()
+                .filter(|_| self.outputs.is_none())?;
+            return source.version(spec);
+        }
+
+        let files = self.files(spec).ok().filter(|files| !files.is_empty())?;
+        files.iter().map(|file| content(file).ok()).collect()
+    }
+
+    /// The names of the files or objects that match a pattern, regardless of redirected outputs.
+    ///
+    /// # Errors
+    /// When they cannot be listed.
+    pub fn file_names(&self, pattern: &Location, root: &Path) -> Result<Vec<String>, StorageError> {
+        let spec = SourceSpec::of(&pattern.path, pattern, None, root);
+        let files = self.get(pattern)?.existing_files(&spec)?;
+        Ok(files.iter().map(|file| file.name.to_string()).collect())
+    }
+
+    /// The files that [`Connectors::read`] would read, sorted by path.
+    ///
+    /// # Errors
+    /// When they cannot be listed.
+    pub fn files(&self, spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
+        if let Some(outputs) = &self.outputs {
+            let location = &outputs.of(spec.location);
+            let files = self
+                .get(location)?
+                .existing_files(&SourceSpec { location, ..*spec })?;
+            if !files.is_empty() {
+                return Ok(files);
+            }
+        }
+
+        self.get(spec.location)?.existing_files(spec)
+    }
+
+    /// # Errors
+    /// As [`Connectors::get`] and [`Connector::read`].
+    pub fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, StorageError> {
+        let key = self.key(spec.location)?;
+        let spec = &SourceSpec {
+            key: key.as_ref(),
+            ..*spec
+        };
+        if let Some(outputs) = &self.outputs {
+            let location = outputs.of(spec.location);
+            match self.get(&location)?.read(
+                &SourceSpec {
+                    location: &location,
+                    ..*spec
+                },
+                options,
+            ) {
+                Err(StorageError::NoInput { .. }) => {}
+                read => return read,
+            }
+        }
+        self.get(spec.location)?.read(spec, options)
+    }
+
+    /// # Errors
+    /// As [`Connectors::get`] and [`Connector::write`].
+    pub fn write(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+        let spec = &SinkSpec {
+            key: self.key(spec.location)?,
+            ..spec.clone()
+        };
+        let location = self.written(spec.location);
+        // A file that stands in for the connector of a plugin has the rows of the last run.
+        let overwrite = WriteMode::OVERWRITE;
+        let mode = if location.format == spec.location.format {
+            spec.mode
+        } else {
+            &overwrite
+        };
+        self.get(&location)?.write(&SinkSpec {
+            location: &location,
+            mode,
+            ..spec.clone()
+        })
+    }
+
+    /// Where a sink with this location writes.
+    pub fn written(&self, location: &Location) -> Location {
+        self.outputs
+            .as_ref()
+            .filter(|_| !self.writes_in_place)
+            .map_or_else(|| location.clone(), |outputs| outputs.of(location))
+    }
+}

@@ -1,0 +1,27 @@
+//! Content digests, as they appear in run records and commit journals.
+
+use std::collections::BTreeSet;
+
+/// The form of all digests in records and journals: `blake3:` and 64 hexadecimal digits.
+pub fn digest(hash: blake3::Hash) -> String {
+    format!("blake3:{}", hash.to_hex())
+}
+
+/// The digest of files that are given with their names and their own digests.
+pub fn digest_of<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let lines: BTreeSet<String> = files
+        .map(|(name, digest)| format!("{digest} {name}\n"))
+        .collect();
+    digest(blake3::hash(
+        lines.into_iter().collect::<String>().as_bytes(),
+    ))
+}
+
+/// The digest that a sink reports if it writes exactly these files to `directory`. Each file is given with its path and its digest.
+pub fn directory_digest<'a>(
+    directory: &str,
+    files: impl Iterator<Item = (&'a str, &'a str)>,
+) -> String {
+    let start = format!("{}/", directory.trim_end_matches('/'));
+    digest_of(files.filter_map(|(path, digest)| Some((path.strip_prefix(&start)?, digest))))
+}

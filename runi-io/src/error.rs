@@ -1,0 +1,379 @@
+//! Storage errors, with stable codes.
+
+use runi_model::ir::{Location, POSTGRES, System, scheme};
+use runi_model::text::quoted;
+use runi_plugin::PluginError;
+use runi_state::StateError;
+use std::fmt;
+use std::path::PathBuf;
+
+/// Who has to act. It determines the exit code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Blame {
+    /// The data or the workspace is wrong: exit code 1.
+    Data,
+    /// Something outside of the workspace is wrong, such as a missing file, a full disk or another run: exit code 4.
+    Environment,
+    /// Somebody else has changed an output while the run published it: exit code 5.
+    Rival,
+    /// A signal stopped the run: exit code 130.
+    Interrupted,
+}
+
+impl Blame {
+    /// Classifies the message of a library, which may embed an operating system error, as in
+    /// "too many open files (os error 24)".
+    #[must_use]
+    pub fn of_message(message: &str) -> Self {
+        if message.contains("(os error ") {
+            Self::Environment
+        } else {
+            Self::Data
+        }
+    }
+}
+
+/// A failure to read, write or commit data.
+#[derive(Debug, thiserror::Error)]
+pub enum StorageError {
+    #[error("cannot {action} `{}`: {source}", path.display())]
+    Io {
+        /// A verb: `read`, `write`, `create`, `rename`, `lock` …
+        action: &'static str,
+        path: PathBuf,
+        source: std::io::Error,
+    },
+
+    #[error("source `{source_name}`: {}; {}", missing(pattern), nearest.as_ref().map_or_else(
+        || "correct the name, or first run the scenario that writes it".to_owned(),
+        |name| format!("did you mean `{name}`?"),
+    ))]
+    NoInput {
+        source_name: String,
+        pattern: String,
+        /// An existing file with a similar name.
+        nearest: Option<String>,
+    },
+
+    #[error("no connector supports the address `{path}`; use a local path")]
+    NoConnector { path: String },
+
+    #[error(
+        "the environment does not define the connection `{connection}`, or defines it for another database; correct \
+         `[env.NAME.connections]` in `Runi.toml`, or choose the environment with `--env`"
+    )]
+    NoConnection { connection: String },
+
+    /// `reading` has the name of a source, and its file or address.
+    #[error("{}{error}", reading.as_ref().map(|(source, file)| format!("source `{source}`: cannot read `{file}`: ")).unwrap_or_default())]
+    Plugin {
+        reading: Option<(String, String)>,
+        error: Box<PluginError>,
+    },
+
+    /// A file cannot be read in the format of its source.
+    #[error("source `{source_name}`: `{file}` {message}")]
+    BadInput {
+        source_name: String,
+        file: String,
+        /// A phrase that continues the sentence after the file name.
+        message: String,
+    },
+
+    /// As [`StorageError::BadInput`], for a workbook or a JSON document. Their problems have codes of their own.
+    #[error("source `{source_name}`: `{file}` {message}")]
+    BadShape {
+        code: &'static str,
+        source_name: String,
+        file: String,
+        message: String,
+    },
+
+    #[error(
+        "sink `{sink}`: column `{column}` has a character that its encoding does not have; write `encoding=\"utf-8-sig\"`, or replace it"
+    )]
+    NotEncodable { sink: String, column: String },
+
+    /// A file was modified during the run, so its rows may come from different versions of it.
+    #[error(
+        "source `{source_name}`: `{file}` was changed while it was read, so nothing was published; run again when the file is complete"
+    )]
+    Changed { source_name: String, file: String },
+
+    /// The columns of a source differ from its contract in a way that `@drift` does not allow.
+    #[error(
+        "source `{source_name}`: the columns do not match contract `{contract}`: {details}; correct the file or the contract"
+    )]
+    Drift {
+        source_name: String,
+        contract: String,
+        details: String,
+    },
+
+    #[error("secret `{reference}`: {message}")]
+    Secret {
+        /// `secret://…`.
+        reference: String,
+        message: String,
+    },
+
+    #[error("`{}` is being written by another run, or by another sink of this one through a link; wait until it ends, or write to another path", path.display())]
+    Busy { path: PathBuf },
+
+    /// The publish of an earlier run cannot be completed.
+    #[error(
+        "an earlier run has not published {} yet: {}: {}; solve this problem and run again, or delete `{}` to keep the outputs as they are now",
+        quoted(&.0.missing), .0.code, .0.message, .0.journal.display()
+    )]
+    Unfinished(Unfinished),
+
+    /// A publish journal that is not trusted would write to a place that no sink of this workspace may write to.
+    #[error("the publish journal `{}` would {step}, but {reason}, so nothing was done; delete it and run again", path.display())]
+    Untrusted {
+        path: PathBuf,
+        /// A phrase that continues the sentence after "would".
+        step: String,
+        /// Why the journal is not trusted, as a phrase that continues the sentence after "but".
+        reason: String,
+    },
+
+    /// A run has ended, but the run log could not be written.
+    #[error("{done}, but {what} cannot be written: {error}; {next}")]
+    NotLogged {
+        /// What has been done in spite of the error, as a main clause.
+        done: &'static str,
+        /// Such as "the run log".
+        what: &'static str,
+        /// What the log lacks, or when it gets it.
+        next: &'static str,
+        error: Box<StorageError>,
+    },
+
+    /// The run has decided to publish, but an error came after that.
+    #[error(
+        "the outputs {} are not published yet: {error}; solve this problem and run again: the next run publishes them first",
+        quoted(paths)
+    )]
+    Incomplete {
+        paths: Vec<String>,
+        error: Box<StorageError>,
+    },
+
+    /// Somebody else has changed the targets of outputs.
+    #[error(
+        "{reasons}; all other outputs are published; run `runi run {again}` to write all of them again"
+    )]
+    Refused {
+        reasons: String,
+        /// The arguments that repeat the run.
+        again: String,
+    },
+
+    #[error("interrupted; nothing was published")]
+    Interrupted,
+
+    /// An error of DataFusion, Arrow, Parquet or Delta that has no variant of its own, or a bug.
+    #[error("{context}: {message}")]
+    Engine {
+        /// The operation that failed, such as "cannot read a spool file".
+        context: String,
+        message: String,
+    },
+
+    /// An error with a code of its own: one that is specific to a connector, or one that a callback
+    /// from a higher layer returned.
+    #[error("{message}")]
+    External {
+        code: &'static str,
+        category: Blame,
+        message: String,
+    },
+}
+
+/// `None` instead of the error for a file or an object that does not exist.
+pub fn if_found<T>(result: std::io::Result<T>) -> std::io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn missing(pattern: &str) -> String {
+    if scheme(pattern) == Some(runi_model::ir::KAFKA) {
+        return format!("the topic `{pattern}` does not exist");
+    }
+    if scheme(pattern).is_some_and(|scheme| scheme == POSTGRES || System::parse(scheme).is_some()) {
+        format!("the table `{pattern}` does not exist")
+    } else {
+        format!("no file matches `{pattern}`")
+    }
+}
+
+/// The cause of an [`StorageError::Io`] when a database snapshot cannot see the rows of a table.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the table was truncated, rewritten or replaced after the run took its snapshot; run again"
+)]
+pub struct StaleSnapshot;
+
+impl From<StaleSnapshot> for std::io::Error {
+    fn from(error: StaleSnapshot) -> Self {
+        Self::other(error)
+    }
+}
+
+impl StorageError {
+    /// Whether the read may succeed in a new snapshot.
+    pub fn is_stale_snapshot(&self) -> bool {
+        let Self::Io { source, .. } = self else {
+            return false;
+        };
+        source
+            .get_ref()
+            .is_some_and(|cause| cause.is::<StaleSnapshot>())
+    }
+
+    /// The stable code, which `runi explain` explains.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::NoConnector { .. } | Self::NoConnection { .. } => "E0111",
+            Self::Plugin { error, .. } => error.code(),
+            Self::Io { .. } => "E0801",
+            Self::External { code, .. } => code,
+            Self::NoInput { .. } => "E0802",
+            Self::BadInput { .. } => "E0803",
+            Self::BadShape { code, .. } => code,
+            Self::NotEncodable { .. } => "E2105",
+            Self::Drift { .. } => "E0804",
+            Self::Secret { .. } => "E0808",
+            Self::Busy { .. } => "E0809",
+            Self::Interrupted => "E0810",
+            Self::Engine { .. } => "E0811",
+            Self::Unfinished(_) => "E0812",
+            Self::Changed { .. } => "E0813",
+            Self::Untrusted { .. } => "E0814",
+            Self::Incomplete { .. } => "E0815",
+            Self::Refused { .. } => "E0816",
+            Self::NotLogged { .. } => "E0817",
+        }
+    }
+
+    #[must_use]
+    pub fn blame(&self) -> Blame {
+        match self {
+            Self::Io { .. }
+            | Self::NoConnector { .. }
+            | Self::NoConnection { .. }
+            | Self::NoInput { .. }
+            | Self::Changed { .. }
+            | Self::Secret { .. }
+            | Self::Busy { .. }
+            | Self::Untrusted { .. }
+            | Self::NotLogged { .. }
+            | Self::Incomplete { .. }
+            | Self::Unfinished(_) => Blame::Environment,
+            Self::External { category, .. } => *category,
+            Self::Plugin { error, .. } if error.is_environmental() => Blame::Environment,
+            Self::Refused { .. } => Blame::Rival,
+            Self::Interrupted => Blame::Interrupted,
+            Self::Engine { message, .. } | Self::BadInput { message, .. } => {
+                Blame::of_message(message)
+            }
+            _ => Blame::Data,
+        }
+    }
+
+    /// An [`StorageError::External`] that the environment causes, such as an unreachable server.
+    #[must_use]
+    pub fn environment(code: &'static str, message: String) -> Self {
+        Self::External {
+            code,
+            category: Blame::Environment,
+            message,
+        }
+    }
+
+    /// No connector supports this location, or this operation on it.
+    #[must_use]
+    pub fn no_connector(location: &Location) -> Self {
+        Self::NoConnector {
+            path: location.path.clone(),
+        }
+    }
+
+    /// For `map_err`: adds the action and the path to an I/O error.
+    pub fn io(
+        action: &'static str,
+        path: impl Into<PathBuf>,
+    ) -> impl FnOnce(std::io::Error) -> Self {
+        let path = path.into();
+        move |source| Self::Io {
+            action,
+            path,
+            source,
+        }
+    }
+
+    /// For `map_err`: adds the failed operation to the error of a library.
+    pub fn engine<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
+        let context = context.into();
+        move |error| Self::Engine {
+            context,
+            message: error.to_string(),
+        }
+    }
+
+    /// An error that can only be caused by a bug in the engine.
+    pub fn bug(context: &str, reason: impl fmt::Display) -> Self {
+        Self::Engine {
+            context: context.to_owned(),
+            message: format!("{reason}; this is a bug in Runi, please report it"),
+        }
+    }
+
+    /// The place of a sink, such as a table, does not accept its rows.
+    pub fn sink(name: &str, message: impl Into<String>) -> Self {
+        Self::Engine {
+            context: format!("cannot write to sink `{name}`"),
+            message: message.into(),
+        }
+    }
+}
+
+/// A path in `.runi` that cannot be used.
+impl From<StateError> for StorageError {
+    fn from(StateError { path, source }: StateError) -> Self {
+        Self::Io {
+            action: "use",
+            path,
+            source,
+        }
+    }
+}
+
+impl From<PluginError> for StorageError {
+    fn from(error: PluginError) -> Self {
+        Self::Plugin {
+            reading: None,
+            error: Box::new(error),
+        }
+    }
+}
+
+/// What to do about a problem that may go away.
+pub const LATER: &str = "run again later, or let `@retry(times=3, backoff=1m)` do so";
+
+/// A publish that cannot be completed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unfinished {
+    /// The publish journal.
+    pub journal: PathBuf,
+    /// All outputs of the run.
+    pub outputs: Vec<String>,
+    /// Those that are not published yet.
+    pub missing: Vec<String>,
+    /// The code of the error that prevents the publish.
+    pub code: &'static str,
+    pub message: String,
+}

@@ -1,0 +1,409 @@
+//! A strict JSON scanner (RFC 8259). It returns the position of each value as a [`Cell`] and allocates nothing.
+
+use crate::cell::{Cell, Kind};
+
+/// The limit for nested values, because the scanner is recursive.
+const MAX_DEPTH: u32 = 128;
+
+/// Receives the entries of an object.
+pub trait Entries {
+    /// The key that probably comes next, with its quotes. Comparing it is faster than searching for the end of an unknown key.
+    fn next_key(&self) -> Option<&[u8]> {
+        None
+    }
+
+    /// The key is a [`Kind::Text`] or [`Kind::Escaped`] cell.
+    fn entry(&mut self, key: Cell, value: Cell);
+}
+
+impl Entries for () {
+    fn entry(&mut self, _: Cell, _: Cell) {}
+}
+
+impl<F: FnMut(Cell, Cell)> Entries for F {
+    fn entry(&mut self, key: Cell, value: Cell) {
+        self(key, value);
+    }
+}
+
+#[derive(Debug)]
+pub struct Scanner<'a> {
+    /// The data up to the end of the record.
+    text: &'a [u8],
+    at: usize,
+    start: usize,
+    /// The known positions of objects and arrays, sorted. They need not be scanned again.
+    brackets: &'a [(u32, u32)],
+}
+
+type Scan<T> = Result<T, String>;
+
+impl<'a> Scanner<'a> {
+    /// Scans `data[start..end]`.
+    pub fn new(data: &'a [u8], start: usize, end: usize) -> Self {
+        Self {
+            text: data.get(..end).unwrap_or(data),
+            at: start,
+            start,
+            brackets: &[],
+        }
+    }
+
+    /// `brackets` contains the start and the end of each object and array, sorted.
+    pub fn with_brackets(self, brackets: &'a [(u32, u32)]) -> Self {
+        Self { brackets, ..self }
+    }
+
+    #[inline]
+    fn peek(&self) -> Option<u8> {
+        self.text.get(self.at).copied()
+    }
+
+    #[inline]
+    fn space(&mut self) -> Option<u8> {
+        loop {
+            match self.peek() {
+                Some(b' ' | b'\t' | b'\r' | b'\n') => self.at += 1,
+                next => return next,
+            }
+        }
+    }
+
+    #[cold]
+    fn wrong(&self, wanted: &str) -> String {
+        match self.peek() {
+            None => format!("is not valid JSON: expected {wanted} at the end"),
+            Some(byte) => {
+                let found = byte.escape_ascii();
+                format!(
+                    "is not valid JSON: expected {wanted} at byte {}, found `{found}`",
+                    self.at - self.start + 1
+                )
+            }
+        }
+    }
+
+    /// Scans the whole text as one object.
+    ///
+    /// # Errors
+    /// A phrase that continues "the record …".
+    pub fn record(&mut self, entries: &mut impl Entries) -> Scan<()> {
+        match self.space() {
+            Some(b'{') => self.object(entries, 0)?,
+            None => return Err("is blank".to_owned()),
+            Some(_) => {
+                let (at, whole) = (self.at, self.value(0).is_ok() && self.space().is_none());
+                self.at = at;
+                return Err(if whole {
+                    "is JSON, but not an object".to_owned()
+                } else {
+                    self.wrong("an object")
+                });
+            }
+        }
+        match self.space() {
+            None => Ok(()),
+            Some(_) => Err(self.wrong("the end of the line")),
+        }
+    }
+
+    /// Scans the whole text as one value.
+    ///
+    /// # Errors
+    /// A phrase that continues "the text …".
+    pub fn whole(&mut self) -> Scan<Cell> {
+        let value = self.value(0)?;
+        if self.space().is_some() {
+            Err(self.wrong("the end"))
+        } else {
+            Ok(value)
+        }
+    }
+
+    /// Scans the object that starts at the current position.
+    pub fn object(&mut self, entries: &mut impl Entries, depth: u32) -> Scan<()> {
+        if depth >= MAX_DEPTH {
+            return Err("nests deeper than 128 levels".to_owned());
+        }
+        self.at += 1;
+        if self.space() == Some(b'}') {
+            self.at += 1;
+            return Ok(());
+        }
+        loop {
+            if self.space() != Some(b'"') {
+                return Err(self.wrong("a key"));
+            }
+            let key = match entries.next_key().and_then(|key| self.key(key)) {
+                Some(key) => key,
+                None => self.string()?,
+            };
+            if self.space() != Some(b':') {
+                return Err(self.wrong("`:`"));
+            }
+            self.at += 1;
+            let value = self.value(depth + 1)?;
+            entries.entry(key, value);
+            match self.space() {
+                Some(b',') => self.at += 1,
+                Some(b'}') => {
+                    self.at += 1;
+                    return Ok(());
+                }
+                _ => return Err(self.wrong("`,` or `}`")),
+            }
+        }
+    }
+
+    /// Scans the array that starts at the current position.
+    pub fn array(&mut self, mut each: impl FnMut(Cell), depth: u32) -> Scan<()> {
+        if depth >= MAX_DEPTH {
+            return Err("nests deeper than 128 levels".to_owned());
+        }
+        self.at += 1;
+        if self.space() == Some(b']') {
+            self.at += 1;
+            return Ok(());
+        }
+        loop {
+            each(self.value(depth + 1)?);
+            match self.space() {
+                Some(b',') => self.at += 1,
+                Some(b']') => {
+                    self.at += 1;
+                    return Ok(());
+                }
+                _ => return Err(self.wrong("`,` or `]`")),
+            }
+        }
+    }
+
+    fn value(&mut self, depth: u32) -> Scan<Cell> {
+        match self.space() {
+            Some(b'"') => self.string(),
+            Some(b'-' | b'0'..=b'9') => self.number(),
+            Some(b't') => self.word(b"true", Kind::Literal),
+            Some(b'f') => self.word(b"false", Kind::Literal),
+            Some(b'n') => self.word(b"null", Kind::Null),
+            Some(open @ (b'{' | b'[')) => {
+                let start = self.at;
+                let known = self
+                    .brackets
+                    .binary_search_by_key(&start, |(start, _)| *start as usize);
+                if let Some((_, end)) = known.ok().and_then(|position| self.brackets.get(position))
+                {
+                    self.at = *end as usize;
+                } else if open == b'{' {
+                    self.object(&mut (), depth)?;
+                } else {
+                    self.array(ignore as fn(Cell), depth)?;
+                }
+                Ok(Cell::new(Kind::Nested, start, self.at))
+            }
+            _ => Err(self.wrong("a value")),
+        }
+    }
+
+    fn word(&mut self, word: &[u8], kind: Kind) -> Scan<Cell> {
+        let start = self.at;
+        for byte in word {
+            if self.peek() != Some(*byte) {
+                return Err(self.wrong("a value"));
+            }
+            self.at += 1;
+        }
+        Ok(if kind == Kind::Null {
+            Cell::NULL
+        } else {
+            Cell::new(kind, start, self.at)
+        })
+    }
+
+    fn digits(&mut self) -> Scan<()> {
+        let start = self.at;
+        while let Some(b'0'..=b'9') = self.peek() {
+            self.at += 1;
+        }
+        if self.at == start {
+            Err(self.wrong("a digit"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn number(&mut self) -> Scan<Cell> {
+        let start = self.at;
+        if self.peek() == Some(b'-') {
+            self.at += 1;
+        }
+        if self.peek() == Some(b'0') {
+            self.at += 1;
+        } else {
+            self.digits()?;
+        }
+        if self.peek() == Some(b'.') {
+            self.at += 1;
+            self.digits()?;
+        }
+        if let Some(b'e' | b'E') = self.peek() {
+            self.at += 1;
+            if let Some(b'+' | b'-') = self.peek() {
+                self.at += 1;
+            }
+            self.digits()?;
+        }
+        Ok(Cell::new(Kind::Number, start, self.at))
+    }
+
+    /// Scans a key without escapes if it is the next one.
+    fn key(&mut self, quoted: &[u8]) -> Option<Cell> {
+        let start = self.at;
+        self.text.get(start..)?.starts_with(quoted).then(|| {
+            self.at += quoted.len();
+            Cell::new(Kind::Text, start + 1, self.at - 1)
+        })
+    }
+
+    fn string(&mut self) -> Scan<Cell> {
+        let start = self.at + 1;
+        let mut kind = Kind::Text;
+        self.at = start;
+        loop {
+            self.at += plain_length(self.text.get(self.at..).unwrap_or_default());
+            match self.peek() {
+                Some(b'"') => {
+                    let cell = Cell::new(kind, start, self.at);
+                    self.at += 1;
+                    return Ok(cell);
+                }
+                Some(b'\\') => {
+                    kind = Kind::Escaped;
+                    self.escape()?;
+                }
+                Some(_) => return Err(self.wrong("an escape or a printable character")),
+                None => return Err("is not valid JSON: it ends inside a string".to_owned()),
+            }
+        }
+    }
+
+    fn escape(&mut self) -> Scan<()> {
+        match self.text.get(self.at + 1) {
+            Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => {
+                self.at += 2;
+                Ok(())
+            }
+            Some(b'u') => {
+                let paired = match self.unit(self.at) {
+                    Some(0xD800..=0xDBFF) => {
+                        let low = matches!(self.unit(self.at + 6), Some(0xDC00..=0xDFFF));
+                        low.then_some(12)
+                    }
+                    Some(0xDC00..=0xDFFF) | None => None,
+                    Some(_) => Some(6),
+                };
+                self.at += paired.ok_or_else(|| self.wrong("a complete escape"))?;
+                Ok(())
+            }
+            _ => Err(self.wrong("a valid escape")),
+        }
+    }
+
+    /// The UTF-16 unit of `\uXXXX` at an offset.
+    fn unit(&self, at: usize) -> Option<u32> {
+        let digits = self.text.get(at..at + 6)?.strip_prefix(b"\\u")?;
+        digits.iter().try_fold(0, |unit, digit| {
+            Some(unit << 4 | char::from(*digit).to_digit(16)?)
+        })
+    }
+}
+
+fn ignore(_: Cell) {}
+
+/// The number of bytes before the first quote, backslash or control character.
+///
+/// Compares eight bytes at a time, with `haszero` and `hasless` of Sean Anderson's "Bit Twiddling Hacks". These can also mark bytes after
+/// the first match, but never before it.
+#[inline]
+fn plain_length(text: &[u8]) -> usize {
+    const ONES: u64 = u64::MAX / 255;
+    const HIGH_BITS: u64 = ONES << 7;
+    let below = |word: u64, limit: u64| word.wrapping_sub(ONES * limit) & !word & HIGH_BITS;
+    let equal = |word: u64, byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
+    let (words, rest) = text.as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word);
+        let marks = below(word, 0x20) | equal(word, b'"') | equal(word, b'\\');
+        if marks != 0 {
+            return index * 8 + marks.trailing_zeros() as usize / 8;
+        }
+    }
+    let is_special = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..=0x1F);
+    text.len() - rest.len() + rest.iter().position(is_special).unwrap_or(rest.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn accepts(text: &str) -> bool {
+        Scanner::new(text.as_bytes(), 0, text.len()).whole().is_ok()
+    }
+
+    #[test]
+    fn agrees_with_serde_json_on_edge_cases() {
+        let deep = |n: usize| "[".repeat(n) + &"]".repeat(n);
+        let texts = [
+            "01",
+            "-",
+            "-0",
+            "1.",
+            ".5",
+            "1e",
+            "1e+5",
+            "1E-2",
+            "tru",
+            "nul",
+            "\"\\ud800\"",
+            "\"\\ud83d\\ude00\"",
+            "\"\\udc00\"",
+            "\"\\x\"",
+            "\"a\tb\"",
+            "[1,]",
+            "{\"a\":1,}",
+            "{\"a\" : [ ] , \"b\":{}}",
+            "{a:1}",
+            "\"open",
+            "",
+            " 1 ",
+            "1 2",
+            "[",
+            "{\"a\"",
+            "\"\\u12\"",
+        ];
+        for text in texts
+            .into_iter()
+            .map(str::to_owned)
+            .chain([deep(100), deep(127)])
+        {
+            assert_eq!(
+                accepts(&text),
+                serde_json::from_str::<serde_json::Value>(&text).is_ok(),
+                "{text}"
+            );
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn plain_length_agrees_with_a_search(text in proptest::collection::vec(proptest::sample::select(b"a\x7F\x80\xFF \x21\x23\x5B\x5D\x1F\x20\x00\n\"\\".to_vec()), 0..40)) {
+            let first = text.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..=0x1F)).unwrap_or(text.len());
+            prop_assert_eq!(plain_length(&text), first);
+        }
+
+        #[test]
+        fn agrees_with_serde_json(text in "[\\[\\]{}:,\"\\\\ut0-9a-f.eE+ nrl-]{0,24}") {
+            prop_assert_eq!(accepts(&text), serde_json::from_str::<serde_json::Value>(&text).is_ok());
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The storage interface of Runi: the traits that connectors implement, and the two-phase commit
+//! that publishes all outputs of a run.
+//!
+//! This crate depends on neither DataFusion nor any connector.
+//!
+//! | Modules | Contents |
+//! |---|---|
+//! | [`connector`] | What a connector can do, and the registry that resolves locations |
+//! | [`source`], [`sink`] | The read path and the transactional write path |
+//! | [`commit`], [`temp`], [`path`] | The commit coordinator, its journal, and crash recovery |
+//! | [`run_log`], [`alerts`], [`rewrites`] | What a run, or its recovery, records and reports |
+//! | [`rows`], [`types`], [`batches`], [`json`], [`keys`] | Arrow batches with row provenance |
+//! | [`secret`], [`sealed`], [`redaction`] | Secrets, encrypted spill files, and sensitive values |
+//!
+//! # Example
+//!
+//! A read-only connector for the scheme `empty://`:
+//!
+//! ```
+//! use runi_io::StorageError;
+//! use runi_io::connector::{Connector, Connectors};
+//! use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
+//! use runi_model::ir::{Format, Location};
+//! use std::sync::Arc;
+//!
+//! #[derive(Debug)]
+//! struct Empty;
+//!
+//! impl Source for Empty {
+//!     fn read(&self, spec: &SourceSpec<'_>, _: &ReadOptions) -> Result<OpenSource, StorageError> {
+//!         match spec.contract {
+//!             Some(contract) => Ok(OpenSource::empty(contract)),
+//!             None => Err(spec.bad_input(&spec.location.path, "needs a contract")),
+//!         }
+//!     }
+//! }
+//!
+//! let empty = Connector::new("empty", |location| location.scheme() == Some("empty"))
+//!     .with_source(Arc::new(Empty));
+//! let connectors = Connectors::default().with(empty);
+//!
+//! let connector = connectors.get(&Location::new("empty://orders", Format::Arrow))?;
+//! assert!(connector.source().is_some() && connector.sink().is_none());
+//! # Ok::<(), StorageError>(())
+//! ```
+
+pub mod alerts;
+pub mod batches;
+pub mod calendar;
+pub mod canonical;
+pub mod cell;
+pub mod commit;
+pub mod connector;
+pub mod digests;
+mod error;
+pub mod hive;
+pub mod json;
+pub mod keys;
+pub mod path;
+pub mod redaction;
+pub mod rewrites;
+pub mod rows;
+pub mod run_log;
+pub mod runtime;
+pub mod sealed;
+pub mod secret;
+pub mod sink;
+pub mod source;
+pub mod temp;
+pub mod types;
+
+pub use error::{Blame, LATER, StaleSnapshot, StorageError, Unfinished, if_found};

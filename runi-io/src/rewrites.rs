@@ -1,0 +1,81 @@
+//! Remembers that an input has only lost rows.
+//!
+//! A scenario that adds rows compares the digests of its inputs with those of earlier runs. After an erasure, it would take a file for a new one,
+//! and add all of its rows again. So `.runi` keeps the digest that each such input had before.
+
+use crate::error::StorageError;
+use runi_model::ir::{NodeId, Pipeline};
+use runi_state::REWRITES;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions};
+use std::io::ErrorKind;
+use std::path::Path;
+
+/// In [`REWRITES`].
+const FILE: &str = "digests.json";
+const LOCK: &str = "lock";
+
+/// The digests of files by those of their paths, which can name a person.
+pub type Digests = BTreeMap<String, String>;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Rewrites {
+    /// For a digest, the one that the input had before.
+    pub earlier: BTreeMap<String, String>,
+    /// What sources would have read before a change that has not ended.
+    pub pending: Vec<(DownstreamSource, Digests)>,
+}
+
+impl Rewrites {
+    /// Waits while an output is changed.
+    pub fn load(root: &Path) -> Result<Self, StorageError> {
+        if !runi_state::readable_path(root, &format!("{REWRITES}/{LOCK}"))?.exists() {
+            return Ok(Self::default());
+        }
+        let _lock = lock(root, "")?;
+        Self::read(root, "")
+    }
+
+    /// A digest, and those that the input had before, from the newest to the oldest.
+    pub fn history<'a>(&'a self, digest: &'a String) -> impl Iterator<Item = &'a String> {
+        std::iter::successors(Some(digest), |digest| self.earlier.get(*digest))
+            .take(self.earlier.len() + 1)
+    }
+
+    /// Whether an input with this digest has lost rows.
+    pub(crate) fn has_changed(&self, digest: &str) -> bool {
+        self.earlier.values().any(|earlier| earlier == digest)
+    }
+
+    pub fn read(root: &Path, state: &str) -> Result<Self, StorageError> {
+        let path = runi_state::readable_path(root, &format!("{state}/{REWRITES}/{FILE}"))?;
+        match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            read => read.map_err(StorageError::io("read", &path)),
+        }
+    }
+
+    pub fn write(&self, root: &Path, state: &str) -> Result<(), StorageError> {
+        let path = runi_state::writable_path(root, &format!("{state}/{REWRITES}/{FILE}"))?;
+        let bytes = serde_json::to_vec(self).map_err(std::io::Error::from);
+        bytes
+            .and_then(|bytes| runi_state::write_file(&path, &bytes))
+            .map_err(StorageError::io("write", &path))
+    }
+}
+
+/// `state` is a directory in `.runi`, or empty.
+pub fn lock(root: &Path, state: &str) -> Result<File, StorageError> {
+    let path = runi_state::writable_path(root, &format!("{state}/{REWRITES}/{LOCK}"))?;
+    let file = OpenOptions::new().create(true).append(true).open(&path);
+    file.and_then(|file| file.lock().map(|()| file))
+        .map_err(StorageError::io("lock", &path))
+}
+
+/// A source that reads an output.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DownstreamSource {
+    pub pipeline: Pipeline,
+    pub source: NodeId,
+}

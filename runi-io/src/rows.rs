@@ -1,0 +1,223 @@
+//! Batches of rows with their positions in the source.
+//!
+//! Only the quarantine needs the positions, so they cost one `Arc` per batch until a row is quarantined.
+
+use crate::batches::buffers;
+use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
+use arrow::buffer::{BooleanBuffer, Buffer};
+use arrow::compute::{filter_record_batch, take_record_batch};
+use arrow::error::ArrowError;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::Arc;
+
+/// The column that tells which rows of a sink only remove others. It is not an output.
+pub const DELETED: &str = "$deleted";
+
+/// One cell of a record, before any conversion.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RawCell {
+    /// The column name in the source.
+    pub column: String,
+    /// The original text; for typed formats, the value as text. `None` is null.
+    pub text: Option<String>,
+    /// Whether the text is a JSON number, boolean, list or object and must not be quoted.
+    pub json: bool,
+}
+
+/// Returns the cells of a record that [`RawRecords::pack`] has written.
+pub type Unpack = Arc<dyn Fn(&[u8]) -> Vec<RawCell> + Send + Sync>;
+
+/// The original records of a chunk. Only quarantined rows need their cells, so this may be slow.
+pub trait RawRecords: Send + Sync + fmt::Debug {
+    /// The cells of record `row` (from 0) of the chunk, in the order of the source.
+    fn cells(&self, row: usize) -> Vec<RawCell>;
+    /// The bytes that a temporary file keeps of a record. A source that has the text of its records saves the time to split them.
+    fn pack(&self, row: usize) -> Cow<'_, [u8]> {
+        serde_json::to_vec(&self.cells(row))
+            .unwrap_or_default()
+            .into()
+    }
+    /// The reverse of [`pack`](Self::pack). It must not keep the records in the memory.
+    fn unpack(&self) -> Unpack {
+        Arc::new(|packed| serde_json::from_slice(packed).unwrap_or_default())
+    }
+    /// The number of the record in its file, from 1, not counting the header.
+    fn number(&self, row: usize) -> u64;
+    /// The line where the record starts, from 1. `None` for binary formats.
+    fn line(&self, row: usize) -> Option<u64>;
+    /// The partition and the offset of the record, if it comes from a [`Log`](crate::source::Log).
+    fn offset(&self, _row: usize) -> Option<(i32, u64)> {
+        None
+    }
+    /// Whether unknown column names may contain data: keys of a single JSON object, or cells of a first record that was read as a header.
+    fn names_are_data(&self) -> bool {
+        false
+    }
+    /// Whether the source writes texts in quotes, because its other values have other types.
+    fn quotes_texts(&self) -> bool {
+        false
+    }
+    /// The memory that is in use until the records are dropped.
+    fn buffers(&self) -> Vec<Buffer> {
+        Vec::new()
+    }
+}
+
+/// A part of one source file, decoded as one batch.
+#[derive(Debug)]
+pub struct Chunk {
+    /// The view name of the source.
+    pub source: Arc<str>,
+    /// Relative to the workspace if the file is inside it.
+    pub file: Arc<str>,
+    pub raw: Box<dyn RawRecords>,
+}
+
+/// Maps the rows of a batch to the records of a chunk.
+#[derive(Debug, Clone)]
+pub struct Origins {
+    pub chunk: Arc<Chunk>,
+    /// Row `i` of the batch is record `index[i]` of the chunk. `None`: row `i` is record `i`.
+    pub index: Option<UInt32Array>,
+}
+
+impl Origins {
+    /// The index of the record in the chunk for a row of the batch.
+    #[must_use]
+    pub fn record(&self, row: usize) -> usize {
+        self.index
+            .as_ref()
+            .map_or(row, |index| index.value(row) as usize)
+    }
+
+    /// The origins of some rows of the batch.
+    pub fn take(&self, rows: &UInt32Array) -> Self {
+        Self {
+            chunk: Arc::clone(&self.chunk),
+            index: Some(
+                rows.values()
+                    .iter()
+                    .map(|row| self.record(*row as usize) as u32)
+                    .collect(),
+            ),
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Rows {
+    pub batch: RecordBatch,
+    /// `None` after a set-level step.
+    pub origin: Option<Origins>,
+}
+
+impl Rows {
+    /// All rows of a chunk.
+    #[must_use]
+    pub fn from_chunk(batch: RecordBatch, chunk: Chunk) -> Self {
+        Self {
+            batch,
+            origin: Some(Origins {
+                chunk: Arc::new(chunk),
+                index: None,
+            }),
+        }
+    }
+
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.batch.num_rows()
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The memory of the rows and of their original records.
+    pub fn buffers(&self) -> Vec<Buffer> {
+        let mut all = buffers(&self.batch);
+        all.extend(
+            self.origin
+                .iter()
+                .flat_map(|origin| origin.chunk.raw.buffers()),
+        );
+        all
+    }
+
+    /// Replaces the columns. The batch must have the same rows.
+    #[must_use]
+    pub fn with_batch(&self, batch: RecordBatch) -> Self {
+        debug_assert_eq!(batch.num_rows(), self.len());
+        Self {
+            batch,
+            origin: self.origin.clone(),
+        }
+    }
+
+    /// Keeps the rows whose bit is set.
+    ///
+    /// # Errors
+    /// When the length of `keep` differs from the number of rows.
+    pub fn filter(&self, keep: &BooleanBuffer) -> Result<Self, ArrowError> {
+        if keep.count_set_bits() == self.len() {
+            return Ok(self.clone());
+        }
+        let mask = BooleanArray::new(keep.clone(), None);
+        let batch = filter_record_batch(&self.batch, &mask)?;
+        let origin = self.origin.as_ref().map(|origin| Origins {
+            chunk: Arc::clone(&origin.chunk),
+            index: Some(
+                keep.set_indices()
+                    .map(|row| origin.record(row) as u32)
+                    .collect(),
+            ),
+        });
+        Ok(Self { batch, origin })
+    }
+
+    /// # Errors
+    /// When an index is out of bounds.
+    pub fn take(&self, indices: &UInt32Array) -> Result<Self, ArrowError> {
+        let batch = take_record_batch(&self.batch, indices)?;
+        Ok(Self {
+            batch,
+            origin: self.origin.as_ref().map(|origin| origin.take(indices)),
+        })
+    }
+}
+
+/// The cells of one column that could not be parsed as the type of their field. They are null in the batch.
+#[derive(Debug, Clone)]
+pub struct CellFailures {
+    /// The index of the column in the batch.
+    pub column: usize,
+    /// One bit per row.
+    pub rows: BooleanBuffer,
+}
+
+/// A record that could not be split into cells or parsed as JSON. It is in no batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Malformed {
+    pub file: Arc<str>,
+    /// The number of the record in its file, from 1.
+    pub number: u64,
+    /// The line where the record starts, from 1. The rows of tables have none.
+    pub line: Option<u64>,
+    /// At most the first 64 KiB. Bytes that are not UTF-8 are replaced.
+    pub raw: String,
+    /// A phrase that continues "the record …", such as "has 3 cells, expected 5". What follows a colon tells something about its text.
+    pub error: String,
+}
+
+impl Malformed {
+    /// The error without parts of the text, and without their position.
+    #[must_use]
+    pub fn error_without_data(&self) -> &str {
+        self.error
+            .split_once(':')
+            .map_or(&self.error, |(error, _)| error)
+    }
+}

@@ -1,0 +1,49 @@
+//! Runs the requests to stores and databases in threads of their own, because the caller may already be inside an async runtime.
+
+mod blocking;
+
+pub use blocking::{block_on, on_own_thread};
+
+use std::io;
+use std::sync::OnceLock;
+use std::sync::mpsc::{self, Receiver};
+use tokio::runtime::Runtime;
+
+pub fn runtime() -> io::Result<&'static Runtime> {
+    static RUNTIME: OnceLock<io::Result<Runtime>> = OnceLock::new();
+    let new = || {
+        tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .thread_name("requests")
+            .enable_all()
+            .build()
+    };
+    RUNTIME
+        .get_or_init(new)
+        .as_ref()
+        .map_err(|error| io::Error::other(error.to_string()))
+}
+
+/// Sends a request. Its result can be received later.
+pub fn start<T: Send + 'static>(
+    request: impl Future<Output = T> + Send + 'static,
+) -> io::Result<Receiver<T>> {
+    let (sender, receiver) = mpsc::channel();
+    runtime()?.spawn(async move {
+        // Nobody waits any more if the run was abandoned.
+        let _ = sender.send(request.await);
+    });
+    Ok(receiver)
+}
+
+/// Waits for the result of a request.
+pub fn receive<T>(request: &Receiver<T>) -> io::Result<T> {
+    request
+        .recv()
+        .map_err(|_| io::Error::other("the request was aborted"))
+}
+
+/// Sends a request and waits for its result.
+pub fn wait<T: Send + 'static>(request: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
+    receive(&start(request)?)
+}

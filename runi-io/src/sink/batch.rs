@@ -1,0 +1,240 @@
+//! The identity of a batch: what a run has read, and how it has processed it.
+
+use runi_model::ir::WriteMode;
+use runi_model::record::BatchRecord;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The ID for a table without a position.
+pub const NO_POSITION: i64 = 0;
+
+/// Tells a sink that adds rows whether it has added them already.
+///
+/// Only the last batch of a series is compared. So inputs A, then B, then A again are three batches.
+#[derive(Debug, Clone, Default)]
+pub struct Batch {
+    /// The project, the environment, the scenario and its interval.
+    pub series: String,
+    /// Whether the series has only one batch, because it is that of an interval. Other inputs then replace its rows.
+    pub is_only: bool,
+    /// Whether the rows of an interval are replaced even if nothing has changed. For a run that reads itself, whether it is written.
+    pub is_anew: bool,
+    /// Whether the run reads what a sink held before. Then its rows complement those of the last run, and do not replace them.
+    pub reads_itself: bool,
+    /// `None` if this is unknown, or if the run has failed and only publishes its quarantine. Such rows are always added.
+    pub identity: Option<BatchRecord>,
+    /// `None` unless the run has succeeded, and a source has `since=`.
+    pub position: Option<PositionChange>,
+    /// For each sink that finds earlier rows by a hash or a token, a positive number that tells its mask key from others.
+    pub mask_keys: BTreeMap<String, i64>,
+}
+
+/// How a batch moves the position of its scenario, which tells what has been read.
+#[derive(Debug, Clone)]
+pub struct PositionChange {
+    /// The ID of the position at which the run has started.
+    pub start: i64,
+    /// The IDs that the tables had then, by the names of their sinks.
+    pub found: BTreeMap<String, i64>,
+    /// The sinks that get all rows, because the run has read everything again.
+    pub refilled: BTreeSet<String>,
+    /// Whether nothing is new, and no sink has got a row.
+    pub is_idle: bool,
+    /// Whether the next batch may follow within a second.
+    pub is_stream: bool,
+    /// `None` if the run has read the same as the one before.
+    pub next: Option<NewPosition>,
+}
+
+/// A position that a table stores in the same commit as the rows. [`Connector::position`](crate::connector::Connector::position) returns its
+/// bytes later.
+#[derive(Debug, Clone)]
+pub struct NewPosition {
+    /// A positive number.
+    pub id: i64,
+    pub bytes: Arc<[u8]>,
+}
+
+/// What a table has of the last batch of a sink.
+#[derive(Debug, Clone, Copy)]
+pub struct LastBatch {
+    pub has_same_inputs: bool,
+    pub has_same_scenario: bool,
+}
+
+/// What a sink finds in its table.
+#[derive(Debug, Clone, Copy)]
+pub struct TableState {
+    pub last: Option<LastBatch>,
+    /// The ID of its position.
+    pub position: i64,
+    pub has_rows: bool,
+    /// Whether the sink has a column that the table does not have yet.
+    pub lacks_columns: bool,
+}
+
+/// What a sink does with its rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    Write,
+    /// Replaces the rows of the last batch, although the sink adds rows.
+    ReplaceLast,
+    /// The table has them already.
+    Skip,
+}
+
+impl Batch {
+    /// Names the rows with this `digest` for a receiver that may get them twice. With `again`, they are meant to be new ones.
+    pub fn delivery(&self, sink: &str, again: bool, run_id: &str, digest: &str) -> String {
+        // A run that is tried again has another ID, so the ID only counts if nothing tells that the batch is the same.
+        let origin = self
+            .identity
+            .as_ref()
+            .filter(|_| !again)
+            .map_or(run_id, |identity| &identity.inputs);
+        blake3::hash([&self.series, sink, origin, digest].join("\0").as_bytes())
+            .to_hex()
+            .chars()
+            .take(32)
+            .collect()
+    }
+
+    /// The position that each table has to store.
+    #[must_use]
+    pub fn new_position(&self) -> Option<&NewPosition> {
+        self.position.as_ref()?.next.as_ref()
+    }
+
+    /// Compares the mask key of a sink with that of the rows in its table.
+    ///
+    /// # Errors
+    /// A sentence for the user, if the sink could not find these rows.
+    pub fn check_mask_key(&self, sink: &str, stored: Option<i64>) -> Result<(), &'static str> {
+        match (self.mask_keys.get(sink), stored) {
+            (Some(own), Some(stored)) if stored > 0 && stored != *own => Err(
+                "the keys of its table were hashed with another `mask_key`, so no row would be replaced. A generated key exists only in one \
+                     `.runi`; name the earlier key in `[env.NAME.secrets]`, or delete the table and load it again",
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Compares the batch with the last one that a table seems to have got under another name, which had these `inputs`. This is not certain
+    /// enough to replace rows, or to leave them out. `position` is the ID that the table has.
+    ///
+    /// # Errors
+    /// A sentence for the user, if rows could be doubled.
+    pub fn check_inherited(
+        &self,
+        sink: &str,
+        inputs: Option<String>,
+        position: Option<i64>,
+    ) -> Result<(), String> {
+        let is_same = self
+            .identity
+            .as_ref()
+            .is_some_and(|own| self.is_only || Some(&own.inputs) == inputs.as_ref());
+        let is_repeated = if self.position.is_some() {
+            position.is_none()
+        } else {
+            is_same
+        };
+        let later = if self.is_only {
+            "choose later intervals with `--start`, "
+        } else {
+            ""
+        };
+        let why = format!(
+            "the table seems to have got these rows under another name; {later}rename it back, or, if the sources still have all of its \
+             rows, empty it to load it anew. `--rerun={sink}` adds the rows in any case"
+        );
+        if is_repeated { Err(why) } else { Ok(()) }
+    }
+
+    /// Compares the batch with the last one of the same sink, if the table has one. `again` is whether to write rows that the table has.
+    ///
+    /// # Errors
+    /// A sentence for the user, if rows would be doubled or missing.
+    pub fn decide(
+        &self,
+        sink: &str,
+        mode: &WriteMode,
+        again: bool,
+        table: TableState,
+    ) -> Result<Decision, &'static str> {
+        let TableState {
+            last,
+            position,
+            has_rows,
+            lacks_columns,
+        } = table;
+        let is_append = *mode == WriteMode::Append;
+        if let Some(PositionChange {
+            refilled,
+            is_idle,
+            found,
+            ..
+        }) = &self.position
+        {
+            if *is_idle && mode.keeps_rows() && mode.delete().is_none() {
+                // Readers expect a new field of the contract, also on a day without rows. Another run may have added it just now.
+                return Ok(if lacks_columns && found.get(sink) == Some(&position) {
+                    Decision::Write
+                } else {
+                    Decision::Skip
+                });
+            }
+            if is_append && has_rows && position != NO_POSITION && refilled.contains(sink) {
+                return Err(
+                    "`--rerun` reads everything, so the table would get its rows a second time; run without `--rerun`, or remove the rows first",
+                );
+            }
+        }
+        if let Some(PositionChange { start, found, .. }) = &self.position
+            && let Some(found) = found.get(sink)
+        {
+            if *found != position {
+                return Err(
+                    "another run has written to the table since this one started; run again to go on from there",
+                );
+            }
+            if position != NO_POSITION && position != *start {
+                return Ok(if is_append && last.is_some() {
+                    Decision::ReplaceLast
+                } else {
+                    Decision::Write
+                });
+            }
+            if *start == NO_POSITION
+                && is_append
+                && !again
+                && last.is_some_and(|last| !last.has_same_inputs)
+            {
+                return Err(
+                    "the table has rows of earlier runs without `since=`, so it does not know what they have read; run once with the \
+                            same inputs as the last of them, or with `--rerun` to add all rows; if a database has restored only this \
+                            table, also restore the positions that Runi keeps there",
+                );
+            }
+        }
+        let is_needed = self.is_anew || self.new_position().is_some();
+        let is_same = |last: LastBatch| {
+            self.identity.is_some() && last.has_same_inputs && last.has_same_scenario && !is_needed
+        };
+        // Its rows are computed from those of the last run, so they would count the same inputs twice.
+        if self.reads_itself && !again && last.is_some_and(is_same) {
+            return Ok(Decision::Skip);
+        }
+        let is_compared = self.identity.is_some()
+            && mode.keeps_rows()
+            && !(self.reads_itself && is_append)
+            && (!again || self.is_only);
+        Ok(
+            match last.filter(|last| is_compared && (last.has_same_inputs || self.is_only)) {
+                Some(last) if is_same(last) => Decision::Skip,
+                Some(_) if is_append => Decision::ReplaceLast,
+                _ => Decision::Write,
+            },
+        )
+    }
+}

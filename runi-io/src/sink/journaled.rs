@@ -1,0 +1,112 @@
+//! Erases the `Prepared` type of a sink, so that one journal can hold the outputs of all connectors.
+
+use super::SinkSpec;
+use super::batch::Batch;
+use super::transactional::{
+    Ending, LocalEffect, Published, Sink, Staged, StagedOutput, TransactionalSink,
+};
+use crate::error::StorageError;
+use arrow::array::RecordBatch;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::path::Path;
+use std::sync::Arc;
+
+/// A [`TransactionalSink`] whose prepared state is serialized.
+pub type DynSink = dyn TransactionalSink<Prepared = PreparedCommit>;
+
+/// The result of phase one, as it is stored in the commit journal.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PreparedCommit {
+    /// The name of the connector that commits it.
+    pub connector: String,
+    plan: Value,
+}
+
+impl PreparedCommit {
+    fn encode(connector: &str, prepared: &impl Serialize) -> Result<Self, StorageError> {
+        let plan = serde_json::to_value(prepared)
+            .map_err(StorageError::engine("cannot serialize a prepared commit"))?;
+        Ok(Self {
+            connector: connector.to_owned(),
+            plan,
+        })
+    }
+
+    fn decode<P: DeserializeOwned>(&self) -> Result<P, StorageError> {
+        P::deserialize(&self.plan).map_err(StorageError::engine("cannot read a prepared commit"))
+    }
+}
+
+/// Erases the type of an output that was staged without [`TransactionalSink::begin`], such as a
+/// compaction. `P` must be the `Prepared` type of the connector with this name.
+pub fn journaled<P: Serialize + 'static>(connector: &'static str, inner: Staged<P>) -> Staged {
+    Box::new(Journaled { connector, inner })
+}
+
+/// Adapts a sink, a writer or a staged output to [`PreparedCommit`].
+#[derive(Debug)]
+pub(crate) struct Journaled<T> {
+    pub(crate) connector: &'static str,
+    pub(crate) inner: T,
+}
+
+impl<S: TransactionalSink> TransactionalSink for Journaled<Arc<S>> {
+    type Prepared = PreparedCommit;
+
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink>, StorageError> {
+        Ok(Box::new(Journaled {
+            connector: self.connector,
+            inner: self.inner.begin(spec)?,
+        }))
+    }
+
+    fn commit(&self, prepared: Vec<PreparedCommit>) -> Vec<Result<Ending, StorageError>> {
+        match prepared.iter().map(PreparedCommit::decode).collect() {
+            Ok(decoded) => self.inner.commit(decoded),
+            // The outputs may share a transaction, so none is committed without the others.
+            Err(error) => vec![Err(error)],
+        }
+    }
+
+    fn relocate(
+        &self,
+        prepared: &mut PreparedCommit,
+        from: &Path,
+        to: &Path,
+    ) -> Result<(), StorageError> {
+        let mut decoded = prepared.decode()?;
+        self.inner.relocate(&mut decoded, from, to)?;
+        *prepared = PreparedCommit::encode(self.connector, &decoded)?;
+        Ok(())
+    }
+
+    fn local_effects(&self, prepared: &PreparedCommit) -> Option<Vec<LocalEffect>> {
+        self.inner.local_effects(&prepared.decode().ok()?)
+    }
+}
+
+impl<P: Serialize + 'static> Sink for Journaled<Box<dyn Sink<P>>> {
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError> {
+        self.inner.write(batch)
+    }
+
+    fn finish(self: Box<Self>) -> Result<Staged, StorageError> {
+        Ok(journaled(self.connector, self.inner.finish()?))
+    }
+}
+
+impl<P: Serialize> StagedOutput for Journaled<Staged<P>> {
+    fn published(&self) -> Published {
+        self.inner.published()
+    }
+
+    fn prepare(&mut self, batch: &Batch) -> Result<PreparedCommit, StorageError> {
+        PreparedCommit::encode(self.connector, &self.inner.prepare(batch)?)
+    }
+
+    fn keep(&mut self, is_needed: bool) {
+        self.inner.keep(is_needed);
+    }
+}

@@ -1,0 +1,133 @@
+//! The connector side of the two-phase commit.
+
+use super::SinkSpec;
+use super::batch::Batch;
+use super::journaled::PreparedCommit;
+use crate::error::StorageError;
+use arrow::array::RecordBatch;
+use runi_model::record::NotWritten;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+
+/// Writes the locations of a connector, as a participant in a
+/// [two-phase commit](https://doi.org/10.1007/3-540-08755-9_9).
+///
+/// ```text
+/// begin ─► Sink::write … ─► Sink::finish ─► StagedOutput::prepare ─► (journal) ─► commit
+/// ```
+///
+/// Before the journal is written, dropping the writer or the staged output aborts the transaction.
+/// Afterwards it can only roll forward, possibly in another process.
+pub trait TransactionalSink: Debug + Send + Sync {
+    /// Everything that [`TransactionalSink::commit`] needs. It is stored in the commit journal, so
+    /// it must not contain secrets.
+    type Prepared: Serialize + DeserializeOwned + 'static;
+
+    /// Starts a transaction. Readers see no change until it commits.
+    ///
+    /// # Errors
+    /// When the location cannot be written, or another run is writing to it.
+    fn begin(&self, spec: &SinkSpec<'_>) -> Result<Box<dyn Sink<Self::Prepared>>, StorageError>;
+
+    /// Phase two: makes the outputs of one run visible, and returns one result per output, in order.
+    ///
+    /// This must be idempotent, because recovery repeats it after an error or a crash. It must not
+    /// overwrite what another writer has committed since phase one; return [`Ending::refused`] then.
+    fn commit(&self, prepared: Vec<Self::Prepared>) -> Vec<Result<Ending, StorageError>>;
+
+    /// Updates absolute paths after the workspace was moved between the two phases.
+    ///
+    /// # Errors
+    /// When the moved files cannot be inspected.
+    fn relocate(
+        &self,
+        _prepared: &mut Self::Prepared,
+        _from: &Path,
+        _to: &Path,
+    ) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    /// Declares which local files the commit changes. An unsigned journal is only recovered if these
+    /// are inside the workspace, and never if this returns `None`.
+    fn local_effects(&self, _prepared: &Self::Prepared) -> Option<Vec<LocalEffect>> {
+        None
+    }
+}
+
+/// An open transaction that accepts rows. Dropping it discards them.
+pub trait Sink<P = PreparedCommit>: Debug + Send {
+    /// Adds rows. After an error, the writer must not be used again.
+    ///
+    /// # Errors
+    /// When the rows cannot be stored, or do not match the schema of the sink.
+    fn write(&mut self, batch: &RecordBatch) -> Result<(), StorageError>;
+
+    /// Flushes the rows to durable storage, where no reader sees them yet.
+    ///
+    /// # Errors
+    /// As [`Sink::write`].
+    fn finish(self: Box<Self>) -> Result<Staged<P>, StorageError>;
+}
+
+/// A boxed [`StagedOutput`].
+pub type Staged<P = PreparedCommit> = Box<dyn StagedOutput<P>>;
+
+/// A complete but uncommitted output. Dropping it discards it, unless it is kept for a journal.
+pub trait StagedOutput<P = PreparedCommit>: Debug + Send {
+    /// Describes the output for the run log.
+    fn published(&self) -> Published;
+
+    /// Phase one: checks everything that could make the commit fail, such as permissions and
+    /// constraints.
+    ///
+    /// # Errors
+    /// When the output cannot be committed. The run then commits none of its outputs.
+    fn prepare(&mut self, batch: &Batch) -> Result<P, StorageError>;
+
+    /// Sets whether a journal refers to the output. If so, the staged rows must outlive this value,
+    /// because another process may commit them.
+    fn keep(&mut self, is_needed: bool);
+}
+
+/// What a commit changes on the local disk. All paths are absolute.
+#[derive(Debug, Clone)]
+pub struct LocalEffect {
+    /// The file or directory of the output.
+    pub target: PathBuf,
+    /// The partition files below `target` that are replaced or deleted.
+    pub partition_files: Vec<PathBuf>,
+    /// The staged files that are moved into place.
+    pub staged: Vec<PathBuf>,
+}
+
+/// A completed output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Published {
+    /// The file, or the directory of the table, without symbolic links. For other connectors, the address.
+    pub path: PathBuf,
+    /// The number of bytes that this run has written.
+    pub bytes: u64,
+    /// `blake3:` and the hash of these bytes.
+    pub digest: String,
+    /// The number of rows that this run has written.
+    pub rows: u64,
+}
+
+/// How the publish of an output ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Ending {
+    Published,
+    NotWritten(NotWritten),
+}
+
+impl Ending {
+    /// `message` is a phrase that continues the sentence after the path, such as "was changed …".
+    pub fn refused(message: impl Into<String>) -> Self {
+        Self::NotWritten(NotWritten::Refused {
+            message: message.into(),
+        })
+    }
+}

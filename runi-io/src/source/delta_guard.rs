@@ -1,0 +1,49 @@
+//! Keeps a Parquet source from reading the data files of a Delta table, on disk or in an object
+//! store. Only the log tells which of their rows still exist.
+
+use super::SourceSpec;
+use crate::error::StorageError;
+use runi_model::ir::Format;
+use std::collections::HashSet;
+use std::path::Path;
+
+/// The directory that makes its parent a Delta table.
+pub const DELTA_LOG: &str = "_delta_log";
+
+/// Fails if one of the `files` that a directory or glob expands to is in a Delta table. `base` is
+/// the directory that was listed, and `has_log` tells whether a directory contains [`DELTA_LOG`].
+pub fn reject_delta_files<'a>(
+    spec: &SourceSpec<'_>,
+    base: &Path,
+    files: impl Iterator<Item = &'a Path>,
+    has_log: impl Fn(&Path) -> Result<bool, StorageError>,
+) -> Result<(), StorageError> {
+    if !matches!(spec.location.format, Format::Parquet { .. }) {
+        return Ok(());
+    }
+
+    // The listing may have started inside a table, at a partition such as `day=2026-01-05`.
+    let is_partition = |path: &Path| {
+        path.file_name()
+            .is_some_and(|name| name.to_string_lossy().contains('='))
+    };
+    let top = base
+        .ancestors()
+        .find(|path| !is_partition(path))
+        .unwrap_or(base);
+
+    let mut visited = HashSet::new();
+    for file in files {
+        for directory in file.ancestors().skip(1) {
+            if !directory.starts_with(top) || !visited.insert(directory) {
+                break;
+            }
+            if has_log(directory)? {
+                let why = "matches the data files of a Delta table, which also contain deleted \
+                           rows; write `type=delta` with the path of the table";
+                return Err(spec.bad_input(&spec.location.path, why));
+            }
+        }
+    }
+    Ok(())
+}

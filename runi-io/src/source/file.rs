@@ -1,0 +1,328 @@
+//! The files that connectors find and formats read: a name, a size, and bytes that can be read at any offset.
+
+use super::SourceSpec;
+use crate::error::StorageError;
+use bytes::Bytes;
+use chrono::{DateTime, Utc};
+use parquet::errors::ParquetError;
+use parquet::file::reader::{ChunkReader, Length};
+use runi_model::ir::{Compression, Notation, Shape};
+use std::fmt::{self, Debug};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// A file or an object that is not open yet.
+pub trait Blob: Debug + Send + Sync {
+    /// Opens the file. Several threads may do this, and more than once.
+    ///
+    /// # Errors
+    /// When the system or the service reports an error.
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>>;
+
+    /// Whether the file is the same as when it was found. Compare something that changes with every write, such as the modification time
+    /// or the `ETag` of an object. A run reads some files twice and fails if this returns false.
+    fn is_unchanged(&self) -> bool;
+
+    /// When the file was last changed, or later. `since=last` leaves out files that are older than the run that has read them. If this is
+    /// `None`, it compares their content.
+    fn changed_at(&self) -> Option<SystemTime> {
+        None
+    }
+
+    /// The modification time that the system shows, for `file_modified=`.
+    fn modified_at(&self) -> Option<DateTime<Utc>> {
+        None
+    }
+}
+
+/// Bytes that several threads can read at the same time.
+pub trait ReadAt: Send + Sync {
+    /// Reads up to `buffer.len()` bytes from `offset`. Returns 0 at the end of the file.
+    ///
+    /// # Errors
+    /// When the system or the service reports an error.
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+
+    /// Announces that this range will be read from its start to its end. A service can then send it in parts of `part` bytes, before they
+    /// are needed.
+    fn expect(&self, _range: Range<u64>, _part: u64) {}
+}
+
+impl ReadAt for Bytes {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        usize::try_from(offset)
+            .ok()
+            .and_then(|offset| self.get(offset..))
+            .unwrap_or_default()
+            .read(buffer)
+    }
+}
+
+/// Bytes that are open already, and that nobody changes.
+struct Fixed(Arc<dyn ReadAt>);
+
+impl Debug for Fixed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fixed").finish_non_exhaustive()
+    }
+}
+
+impl Blob for Fixed {
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
+        Ok(Arc::clone(&self.0))
+    }
+
+    fn is_unchanged(&self) -> bool {
+        true
+    }
+}
+
+/// One input file.
+#[derive(Debug, Clone)]
+pub struct DataFile {
+    /// The path for messages, with `/`. It is relative to the workspace if the file is inside it.
+    pub name: Arc<str>,
+    /// The stored size, before any decompression.
+    pub bytes: u64,
+    /// Never `Auto`.
+    pub compression: Compression,
+    /// `None` for plain files.
+    pub reading: Option<Arc<Reading>>,
+    blob: Arc<dyn Blob>,
+}
+
+impl DataFile {
+    /// Describes a file. Messages and the run log show `name`. `bytes` is the stored size. The compression is usually that of the source,
+    /// [`SourceSpec::compression`](super::SourceSpec::compression). If it is `Auto`, the extension of `name` determines it.
+    #[must_use]
+    pub fn new(
+        name: impl Into<Arc<str>>,
+        bytes: u64,
+        compression: Compression,
+        blob: Arc<dyn Blob>,
+    ) -> Self {
+        let name = name.into();
+        let compression = compression.resolve(&name);
+        Self {
+            name,
+            bytes,
+            compression,
+            reading: None,
+            blob,
+        }
+    }
+
+    /// A file without compression whose content is open already, and never changes.
+    pub fn fixed(name: &str, bytes: u64, content: impl ReadAt + 'static) -> Self {
+        Self::new(
+            name,
+            bytes,
+            Compression::None,
+            Arc::new(Fixed(Arc::new(content))),
+        )
+    }
+
+    /// The path or the address, for errors.
+    pub fn path(&self) -> &Path {
+        Path::new(&*self.name)
+    }
+
+    pub fn open(&self) -> Result<OpenFile, StorageError> {
+        self.try_open()
+            .map_err(StorageError::io("read", &*self.name))
+    }
+
+    /// Opens the file to read `range` from its start to its end. See [`ReadAt::expect`].
+    pub fn open_range(&self, range: Range<u64>, part: u64) -> Result<OpenFile, StorageError> {
+        let open = self.open()?;
+        open.bytes.expect(range, part);
+        Ok(open)
+    }
+
+    /// As [`DataFile::open`], with an error that does not name the file.
+    pub fn try_open(&self) -> io::Result<OpenFile> {
+        Ok(OpenFile {
+            bytes: self.blob.open()?,
+            size: self.bytes,
+        })
+    }
+
+    pub fn changed_at(&self) -> Option<SystemTime> {
+        self.blob.changed_at()
+    }
+
+    pub fn modified_at(&self) -> Option<DateTime<Utc>> {
+        self.blob.modified_at()
+    }
+
+    /// Fails if the file was modified, replaced or removed since it was found. Some files are opened more than once, and every read must
+    /// return the same rows.
+    pub fn check_unchanged(&self, source: &str) -> Result<(), StorageError> {
+        if self.blob.is_unchanged() {
+            return Ok(());
+        }
+        Err(StorageError::Changed {
+            source_name: source.to_owned(),
+            file: self.name.to_string(),
+        })
+    }
+}
+
+/// A file whose bytes can be read from several threads.
+#[derive(Clone)]
+pub struct OpenFile {
+    bytes: Arc<dyn ReadAt>,
+    size: u64,
+}
+
+impl OpenFile {
+    pub fn reader(&self) -> Reader {
+        Reader {
+            file: self.clone(),
+            position: 0,
+        }
+    }
+}
+
+/// Reads an open file from a position. Several readers of the same file are independent.
+pub struct Reader {
+    file: OpenFile,
+    position: u64,
+}
+
+impl Read for Reader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.file.bytes.read_at(buffer, self.position)?;
+        self.position += read as u64;
+        Ok(read)
+    }
+}
+
+impl Seek for Reader {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let position = match to {
+            SeekFrom::Start(offset) => Some(offset),
+            SeekFrom::End(offset) => self.file.size.checked_add_signed(offset),
+            SeekFrom::Current(offset) => self.position.checked_add_signed(offset),
+        };
+        self.position = position.ok_or_else(|| {
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "cannot seek before the start of the file",
+            )
+        })?;
+        Ok(self.position)
+    }
+}
+
+impl Length for OpenFile {
+    fn len(&self) -> u64 {
+        self.size
+    }
+}
+
+impl ChunkReader for OpenFile {
+    type T = BufReader<Reader>;
+
+    fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
+        Ok(BufReader::new(Reader {
+            file: self.clone(),
+            position: start,
+        }))
+    }
+
+    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
+        let mut buffer = Vec::with_capacity(length);
+        let read = Reader {
+            file: self.clone(),
+            position: start,
+        }
+        .take(length as u64)
+        .read_to_end(&mut buffer)?;
+        if read != length {
+            return Err(ParquetError::EOF(format!(
+                "expected to read {length} bytes, read only {read}"
+            )));
+        }
+        Ok(buffer.into())
+    }
+}
+
+/// How one file is read.
+#[derive(Debug, Clone, Default)]
+pub struct Reading {
+    pub shape: Shape,
+    /// Set for binary files that are decoded as lines of text.
+    pub converter: Option<Arc<dyn LineConverter>>,
+}
+
+impl DataFile {
+    pub fn with_shape(self, spec: &SourceSpec<'_>) -> Self {
+        self.with_reading(|reading| {
+            reading.shape = Shape {
+                notation: spec.location.notation(),
+                ..(*spec.location.shape).clone()
+            }
+        })
+    }
+
+    pub fn with_reading(mut self, change: impl FnOnce(&mut Reading)) -> Self {
+        change(Arc::make_mut(self.reading.get_or_insert_default()));
+        self
+    }
+
+    pub fn shape(&self) -> Option<&Shape> {
+        self.reading.as_ref().map(|reading| &reading.shape)
+    }
+
+    /// `None` for the usual one.
+    pub fn notation(&self) -> Option<&Notation> {
+        self.shape()
+            .map(|shape| &shape.notation)
+            .filter(|notation| **notation != Notation::default())
+    }
+
+    /// Whether the records are the items of a JSON document. Then they have no lines.
+    pub fn is_document(&self) -> bool {
+        self.shape().is_some_and(|shape| shape.root.is_some())
+    }
+
+    /// Why a record of the converted file is not UTF-8, as a phrase that continues "the record …".
+    pub fn invalid_text(&self) -> String {
+        match self.shape().and_then(|shape| shape.encoding.as_ref()) {
+            Some(encoding) => format!("has bytes that are not valid in the encoding `{encoding}`"),
+            None => {
+                "is not UTF-8; name its encoding in the source, such as `encoding=\"windows-1252\"`"
+                    .to_owned()
+            }
+        }
+    }
+}
+
+/// Appends up to this number of decompressed bytes. Fewer mean the end of the file.
+pub type Stored<'a> = &'a mut dyn FnMut(&mut Vec<u8>, usize) -> Result<usize, StorageError>;
+
+/// Presents a binary file, such as a workbook, as lines of UTF-8.
+pub trait LineConverter: Debug + Send + Sync {
+    /// Starts a pass over the file.
+    fn open(self: Arc<Self>) -> Box<dyn LineReader>;
+}
+
+/// One pass of a [`LineConverter`] over a file.
+pub trait LineReader: Send {
+    /// Appends some lines to `out`, and returns `false` at the end of the file. `source` and `file`
+    /// are names for error messages.
+    ///
+    /// # Errors
+    /// When the file cannot be read or is corrupt.
+    fn append(
+        &mut self,
+        source: &Arc<str>,
+        file: &Arc<str>,
+        stored: Stored<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, StorageError>;
+}

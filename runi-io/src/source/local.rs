@@ -1,0 +1,380 @@
+//! The local disk. A path is a file, a directory or a glob pattern. Relative paths must stay inside the workspace.
+
+use super::SourceSpec;
+use super::delta_guard::{DELTA_LOG, reject_delta_files};
+use super::file::{Blob, DataFile, ReadAt};
+use crate::error::StorageError;
+use rayon::prelude::*;
+use runi_model::diagnostics;
+use runi_model::glob::{is_glob, matcher};
+use runi_model::ir::Compression;
+use std::collections::BTreeSet;
+use std::fs::{File, Metadata};
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// A file, and what shows later whether it was changed.
+#[derive(Debug)]
+struct LocalFile {
+    path: PathBuf,
+    version: FileVersion,
+    changed_at: Option<SystemTime>,
+}
+
+/// Differs after every change of a file.
+#[derive(Debug, PartialEq, Eq)]
+struct FileVersion {
+    bytes: u64,
+    /// `None` if the system does not support it.
+    modified: Option<SystemTime>,
+    /// The device, the inode and the time of its last change. A copy can have the size and the modification time of another file.
+    #[cfg(unix)]
+    inode: (u64, u64, i64, i64),
+}
+
+impl FileVersion {
+    fn new(metadata: &Metadata) -> Self {
+        #[cfg(unix)]
+        use std::os::unix::fs::MetadataExt;
+        Self {
+            bytes: metadata.len(),
+            modified: metadata.modified().ok(),
+            #[cfg(unix)]
+            inode: (
+                metadata.dev(),
+                metadata.ino(),
+                metadata.ctime(),
+                metadata.ctime_nsec(),
+            ),
+        }
+    }
+}
+
+impl Blob for LocalFile {
+    fn open(&self) -> io::Result<Arc<dyn ReadAt>> {
+        Ok(Arc::new(File::open(&self.path)?))
+    }
+
+    fn is_unchanged(&self) -> bool {
+        self.path
+            .metadata()
+            .is_ok_and(|now| FileVersion::new(&now) == self.version)
+    }
+
+    fn changed_at(&self) -> Option<SystemTime> {
+        self.changed_at
+    }
+
+    fn modified_at(&self) -> Option<chrono::DateTime<chrono::Utc>> {
+        let seconds = self
+            .version
+            .modified?
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .ok()?
+            .as_secs();
+        chrono::DateTime::from_timestamp(seconds.try_into().ok()?, 0)
+    }
+}
+
+/// When a file was last written, moved or linked. A copy can have the modification time of another file.
+fn changed_at(file: &Metadata, link: &Metadata) -> Option<SystemTime> {
+    #[cfg(unix)]
+    let changes = {
+        use std::os::unix::fs::MetadataExt;
+        [file, link].map(|found| {
+            SystemTime::UNIX_EPOCH.checked_add(std::time::Duration::from_secs(
+                u64::try_from(found.ctime()).ok()? + 1,
+            ))
+        })
+    };
+    #[cfg(not(unix))]
+    let changes: [Option<SystemTime>; 0] = [];
+    changes
+        .into_iter()
+        .flatten()
+        .chain([file.modified().ok()?, link.modified().ok()?])
+        .max()
+}
+
+impl ReadAt for File {
+    #[cfg(unix)]
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        std::os::unix::fs::FileExt::read_at(self, buffer, offset)
+    }
+
+    #[cfg(windows)]
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        std::os::windows::fs::FileExt::seek_read(self, buffer, offset)
+    }
+}
+
+impl DataFile {
+    /// Describes the current state of a local file. Messages show its whole path.
+    pub fn at(path: &Path, compression: Compression) -> Result<Self, StorageError> {
+        Self::local(
+            path.to_owned(),
+            path.to_string_lossy().into_owned(),
+            compression,
+        )
+    }
+
+    /// The same, but messages show `name`.
+    pub(crate) fn local(
+        path: PathBuf,
+        name: String,
+        compression: Compression,
+    ) -> Result<Self, StorageError> {
+        let both = path
+            .metadata()
+            .and_then(|file| Ok((file, path.symlink_metadata()?)));
+        let (file, link) = both.map_err(StorageError::io("read", &path))?;
+        Ok(Self::of(path, name, compression, &file, &link))
+    }
+
+    /// `link` is the same as `file`, unless the path is a link.
+    fn of(
+        path: PathBuf,
+        name: String,
+        compression: Compression,
+        file: &Metadata,
+        link: &Metadata,
+    ) -> Self {
+        Self::new(
+            name,
+            file.len(),
+            compression,
+            Arc::new(LocalFile {
+                path,
+                version: FileVersion::new(file),
+                changed_at: changed_at(file, link),
+            }),
+        )
+    }
+}
+
+/// Finds the files of a source, sorted by path.
+///
+/// # Errors
+/// When there is no file, the path leaves the workspace, the glob pattern is invalid or a directory cannot be read.
+pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
+    let pattern = spec.location.path.as_str();
+    let full = resolve(spec)?;
+    let mut paths = Vec::new();
+    if full.is_dir() {
+        walk(&full, false, &mut paths)?;
+        // Programs leave empty files such as `20260105_DONE` to tell that they have ended.
+        paths.retain(|path| {
+            path.extension().is_some() || path.metadata().is_ok_and(|found| found.len() > 0)
+        });
+        paths = spec.files_of_directory(paths, |path| path.to_string_lossy())?;
+        reject_delta_table(spec, &full, &paths)?;
+    } else if full.is_file() {
+        paths.push(full);
+    } else if full.exists() {
+        let message = "is a pipe, a socket or a device; copy the data to a regular file, because a run may read it twice";
+        return Err(spec.bad_input(pattern, message));
+    } else if is_glob(pattern) {
+        paths = glob(spec)?;
+    }
+    paths.par_sort_unstable();
+    if paths.is_empty() {
+        return Err(no_input(spec));
+    }
+    // A file that is not a link is where its directory is. To follow all links for each of 100,000 files would take seconds.
+    let mut directories: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
+    directories.dedup();
+    let outside: BTreeSet<&Path> = directories
+        .into_iter()
+        .filter(|directory| check_inside(spec, directory).is_err())
+        .collect();
+    let file = |path: &PathBuf| match path.symlink_metadata() {
+        Ok(found)
+            if found.is_file()
+                && path
+                    .parent()
+                    .is_some_and(|directory| !outside.contains(directory)) =>
+        {
+            Ok(DataFile::of(
+                path.clone(),
+                display_path(spec.root, path),
+                spec.compression(),
+                &found,
+                &found,
+            ))
+        }
+        _ => data_file(spec, path.clone()),
+    };
+    paths
+        .par_iter()
+        .map(file)
+        .collect::<Vec<_>>()
+        .into_iter()
+        .collect()
+}
+
+/// Resolves the path of a source. The file does not have to exist.
+///
+/// # Errors
+/// When a relative path leaves the workspace.
+pub fn resolve(spec: &SourceSpec<'_>) -> Result<PathBuf, StorageError> {
+    let pattern = spec.location.path.as_str();
+    let relative = Path::new(pattern);
+    if relative.is_absolute() {
+        return Ok(relative.to_path_buf());
+    }
+    let mut depth = 0_i32;
+    for part in relative.components() {
+        match part {
+            Component::Normal(_) => depth += 1,
+            Component::ParentDir => depth -= 1,
+            _ => {}
+        }
+        if depth < 0 {
+            return Err(outside(spec, pattern));
+        }
+    }
+    Ok(spec.root.join(relative))
+}
+
+fn outside(spec: &SourceSpec<'_>, file: &str) -> StorageError {
+    spec.bad_input(file, "is outside of the workspace; move it inside, or bind the source to an absolute path in an environment")
+}
+
+/// Checks the target of symbolic links: a link must not lead a relative path out of the workspace.
+///
+/// # Errors
+/// When the path of the source is relative, but the file is outside of the workspace.
+pub fn check_inside(spec: &SourceSpec<'_>, path: &Path) -> Result<(), StorageError> {
+    if Path::new(&spec.location.path).is_absolute() {
+        return Ok(());
+    }
+    let real = path
+        .canonicalize()
+        .map_err(StorageError::io("read", path))?;
+    let root = spec
+        .root
+        .canonicalize()
+        .map_err(StorageError::io("read", spec.root))?;
+    if real.starts_with(root) {
+        Ok(())
+    } else {
+        Err(outside(spec, &display_path(spec.root, path)))
+    }
+}
+
+/// The path for messages: relative to `root` if possible, with `/`.
+pub fn display_path(root: &Path, path: &Path) -> String {
+    let text = path
+        .strip_prefix(root)
+        .unwrap_or(path)
+        .to_string_lossy()
+        .into_owned();
+    if std::path::MAIN_SEPARATOR == '/' {
+        text
+    } else {
+        text.replace(std::path::MAIN_SEPARATOR, "/")
+    }
+}
+
+/// A file of a source.
+///
+/// # Errors
+/// As [`check_inside`]. Also when the file does not exist.
+pub fn data_file(spec: &SourceSpec<'_>, path: PathBuf) -> Result<DataFile, StorageError> {
+    check_inside(spec, &path)?;
+    let name = display_path(spec.root, &path);
+    DataFile::local(path, name, spec.compression())
+}
+
+/// Directories and globs skip these names, because other tools use them for logs and temporary files.
+fn is_hidden(name: &str) -> bool {
+    name.starts_with(['.', '_'])
+}
+
+/// Finds all files in `directory` and its subdirectories.
+pub fn walk(
+    directory: &Path,
+    include_hidden: bool,
+    found: &mut Vec<PathBuf>,
+) -> Result<(), StorageError> {
+    for entry in std::fs::read_dir(directory).map_err(StorageError::io("read", directory))? {
+        let entry = entry.map_err(StorageError::io("read", directory))?;
+        let path = entry.path();
+        if !include_hidden && is_hidden(&entry.file_name().to_string_lossy()) {
+            continue;
+        }
+        let kind = entry.file_type().map_err(StorageError::io("read", &path))?;
+        // This follows links to files but not to directories, so a link cannot cause an endless loop.
+        if kind.is_dir() {
+            walk(&path, include_hidden, found)?;
+        } else if kind.is_file() || path.is_file() {
+            found.push(path);
+        }
+    }
+    Ok(())
+}
+
+fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, StorageError> {
+    let pattern = Path::new(&spec.location.path);
+    let fixed: PathBuf = pattern
+        .components()
+        .take_while(|part| !is_glob(&part.as_os_str().to_string_lossy()))
+        .collect();
+    let rest: PathBuf = pattern
+        .components()
+        .skip(fixed.components().count())
+        .collect();
+    let matcher = matcher(&rest.to_string_lossy())
+        .ok_or_else(|| spec.bad_input(&spec.location.path, "is not a valid glob pattern"))?;
+    let base = spec.root.join(fixed);
+    let mut paths = Vec::new();
+    if base.is_dir() {
+        // A pattern with a name such as `_logs` explicitly asks for hidden files.
+        let include_hidden = rest.iter().any(|part| is_hidden(&part.to_string_lossy()));
+        walk(&base, include_hidden, &mut paths)?;
+    }
+    paths.retain(|path| {
+        path.strip_prefix(&base)
+            .is_ok_and(|path| matcher.is_match(path))
+    });
+    reject_delta_table(spec, &base, &paths)?;
+    Ok(paths)
+}
+
+fn reject_delta_table(
+    spec: &SourceSpec<'_>,
+    base: &Path,
+    files: &[PathBuf],
+) -> Result<(), StorageError> {
+    let has_log = |directory: &Path| Ok(directory.join(DELTA_LOG).is_dir());
+    reject_delta_files(spec, base, files.iter().map(PathBuf::as_path), has_log)
+}
+
+/// The error for a source without files. It suggests a similar name.
+pub fn no_input(spec: &SourceSpec<'_>) -> StorageError {
+    let pattern = spec.location.path.as_str();
+    StorageError::NoInput {
+        source_name: spec.name.to_owned(),
+        pattern: pattern.to_owned(),
+        nearest: nearest(spec.root, Path::new(pattern)),
+    }
+}
+
+/// The file in the same directory with the most similar name.
+fn nearest(root: &Path, pattern: &Path) -> Option<String> {
+    let wanted = pattern.file_name()?.to_str()?;
+    let directory = root.join(pattern.parent()?);
+    let names: Vec<String> = std::fs::read_dir(&directory)
+        .ok()?
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .collect();
+    // The file of another day is not what somebody meant.
+    let words = |name: &str| name.replace(|c: char| c.is_ascii_digit(), "");
+    let names: Vec<String> = names
+        .into_iter()
+        .filter(|name| words(name) != words(wanted))
+        .collect();
+    diagnostics::nearest(wanted, &names).map(|best| display_path(root, &directory.join(best)))
+}

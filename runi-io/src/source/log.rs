@@ -1,0 +1,43 @@
+//! Logs: places that only grow, and in which each record keeps its offset, such as a topic of Kafka.
+
+use super::{OpenSource, ReadOptions, SourceSpec};
+use crate::error::StorageError;
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A range of offsets for each partition. A range may have gaps, because a compacted log has lost records.
+pub type Offsets = BTreeMap<i32, Range<u64>>;
+
+/// Opens the logs of a connector.
+pub trait LogSource: Debug + Send + Sync {
+    /// Connects to the log of a source.
+    ///
+    /// # Errors
+    /// When the connection settings are invalid.
+    fn open_log(&self, spec: &SourceSpec<'_>) -> Result<Arc<dyn Log>, StorageError>;
+}
+
+/// An open connection to a log. A stream keeps it from one batch to the next.
+pub trait Log: Debug + Send + Sync {
+    /// The offsets that can be read now, with an empty range for each partition without records. If no partition goes beyond `known`, this
+    /// first waits for new records, but not longer than `wait`.
+    ///
+    /// # Errors
+    /// When the log does not exist, or cannot be reached.
+    fn offsets(&self, known: &Offsets, wait: Duration) -> Result<Offsets, StorageError>;
+
+    /// Reads the records with these offsets. Each batch has records of one partition, in the order of their offsets. Its
+    /// [`RawRecords`](crate::rows::RawRecords) tell the partition and the offset of each.
+    ///
+    /// # Errors
+    /// When the log cannot be reached, or has deleted some of the offsets.
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        offsets: &Offsets,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, StorageError>;
+}

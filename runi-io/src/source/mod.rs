@@ -1,0 +1,388 @@
+//! Reads files and converts them to typed batches. Several workers decode pieces of a source in parallel.
+//!
+//! ```text
+//! open         compares the columns of the files with the contract
+//! next         serial and cheap: finds the next piece of whole records
+//! next_batch   parallel: converts cells to the types of the contract
+//! ```
+//!
+//! Each record of a source becomes either one row of a batch or one [`Malformed`]. If a cell cannot be converted to the type of its field,
+//! it is null in the batch and listed in [`CellFailures`], so the row can be quarantined with its original text. Values are never rounded
+//! or truncated: a decimal with too many digits, or a time that is more precise than the field, is such a failure.
+
+mod change_feed;
+mod comparison;
+mod delta_guard;
+pub mod drift;
+mod file;
+pub mod local;
+mod log;
+mod names;
+mod read_before;
+
+pub use change_feed::{Bounds, ChangeFeed, ChangeSource, Changes, Cursor, Included, Next};
+pub use comparison::{Comparator, Comparison};
+pub use delta_guard::{DELTA_LOG, reject_delta_files};
+pub use drift::{Drift, WARN_ABOUT_DRIFT};
+pub use file::{
+    Blob, DataFile, LineConverter, LineReader, OpenFile, ReadAt, Reader, Reading, Stored,
+};
+pub use log::{Log, LogSource, Offsets};
+pub use names::Names;
+pub use read_before::{Read, ReadBefore, Seen, content, still_has};
+
+use crate::error::StorageError;
+use crate::rows::{CellFailures, Malformed, Rows};
+use crate::secret::FileKey;
+use crate::types::to_arrow_field;
+use arrow::datatypes::{Schema, SchemaRef};
+use runi_model::contract::Contract;
+use runi_model::ir::{Compression, Csv, Format, Location};
+use runi_model::schema::Column;
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::fmt::{self, Debug};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// Reads the locations of a connector.
+pub trait Source: Debug + Send + Sync {
+    /// Opens a location. A run opens a large keyed source a second time while the first reader is
+    /// still alive, and both must return the same rows in the same order.
+    ///
+    /// # Errors
+    /// [`StorageError::NoInput`] when the location does not exist. Other errors when it cannot be
+    /// read, or the contract does not allow its schema drift.
+    fn read(
+        &self,
+        spec: &SourceSpec<'_>,
+        options: &ReadOptions,
+    ) -> Result<OpenSource, StorageError>;
+
+    /// Returns an instance with its own snapshots, or `None` if the source takes none. A run must not
+    /// join the snapshot of a concurrent run, which may predate its upstream's commit.
+    fn for_run(&self) -> Option<Arc<dyn Source>> {
+        None
+    }
+
+    /// An opaque string that changes whenever the rows do. `None` if it is unknown.
+    fn version(&self, _spec: &SourceSpec<'_>) -> Option<String> {
+        None
+    }
+
+    /// Lists the files that hold exactly the rows of the source, sorted by path. `None` if there is
+    /// no such list, as in a database, or in a table with deletion vectors.
+    ///
+    /// # Errors
+    /// As [`Source::read`].
+    fn files(&self, _spec: &SourceSpec<'_>) -> Result<Option<Vec<DataFile>>, StorageError> {
+        Ok(None)
+    }
+}
+
+/// What a [`Source`] is asked to read.
+#[derive(Debug, Clone, Copy)]
+pub struct SourceSpec<'a> {
+    /// The name of the view.
+    pub name: &'a str,
+    pub location: &'a Location,
+    /// Without a contract, the schema comes from the files.
+    pub contract: Option<&'a Contract>,
+    /// The workspace. Relative paths start here and must not leave it.
+    pub root: &'a Path,
+    /// Leaves out the files that an earlier run has read.
+    pub read_before: Option<&'a ReadBefore>,
+    /// What is true for all rows that the scenario needs. A connector may leave out others, as long as this does not change which rows are
+    /// duplicates.
+    pub needed: &'a [Comparison],
+    /// The key of encrypted files. [`Connectors::read`](crate::connector::Connectors::read) sets it.
+    pub key: Option<&'a FileKey>,
+    /// Set by a signal. A source that is slow to open then returns [`StorageError::Interrupted`].
+    pub interrupt: &'a AtomicBool,
+}
+
+impl<'a> SourceSpec<'a> {
+    /// For all rows.
+    pub fn of(
+        name: &'a str,
+        location: &'a Location,
+        contract: Option<&'a Contract>,
+        root: &'a Path,
+    ) -> Self {
+        static NEVER: AtomicBool = AtomicBool::new(false);
+
+        Self {
+            name,
+            location,
+            contract,
+            root,
+            read_before: None,
+            needed: &[],
+            key: None,
+            interrupt: &NEVER,
+        }
+    }
+
+    pub fn has_sensitive_fields(&self) -> bool {
+        self.contract
+            .is_some_and(|contract| !contract.sensitive_fields().is_empty())
+    }
+
+    /// The error for a file that cannot be read. `message` continues the sentence after the name of the file: "is not UTF-8".
+    pub fn bad_input(&self, file: &str, message: impl Into<String>) -> StorageError {
+        StorageError::BadInput {
+            source_name: self.name.to_owned(),
+            file: file.to_owned(),
+            message: message.into(),
+        }
+    }
+
+    /// The files below a directory that have the extension of the format.
+    ///
+    /// # Errors
+    /// If a file has no extension, but a name such as `000000_0`, as those of Hive and Athena have. Its rows would be left out.
+    pub fn files_of_directory<T>(
+        &self,
+        mut files: Vec<T>,
+        path: fn(&T) -> Cow<'_, str>,
+    ) -> Result<Vec<T>, StorageError> {
+        let format = self.location.format.record_format();
+        let is_data = |name: &str| {
+            !name.contains('.')
+                && name
+                    .trim_start_matches("part-")
+                    .starts_with(|c: char| c.is_ascii_digit())
+        };
+        for found in files
+            .iter()
+            .map(path)
+            .filter(|found| !format.has_file(found))
+        {
+            if let Some(name) = found
+                .rsplit(['/', '\\'])
+                .next()
+                .filter(|name| is_data(name))
+            {
+                let directory = self.location.path.trim_end_matches('/');
+                let message = format!(
+                    "has the file `{name}` without an extension; read all files with `path=\"{directory}/**/*\"`, or move it"
+                );
+                return Err(self.bad_input(directory, message));
+            }
+        }
+        files.retain(|file| format.has_file(&path(file)));
+        Ok(files)
+    }
+
+    /// What is true for all rows that the scenario needs, and also for all rows with the same key. So a file or a partition without such rows
+    /// can be left out.
+    pub fn needed_of_files(&self) -> impl Iterator<Item = &Comparison> {
+        let is_in_keys = |column: &String| {
+            self.contract
+                .is_none_or(|contract| contract.unique_columns().all(|key| key.contains(column)))
+        };
+        self.needed
+            .iter()
+            .filter(move |comparison| is_in_keys(&comparison.column))
+    }
+
+    /// Whether the scenario may need rows with these values, which divide a dataset into partitions.
+    pub fn needs(&self, partition: &HashMap<String, Option<String>>) -> bool {
+        let value = |comparison: &Comparison| partition.get(&comparison.column);
+        self.needed_of_files().all(|comparison| {
+            value(comparison).is_none_or(|value| comparison.accepts(value.as_deref()))
+        })
+    }
+
+    /// The declared compression of the files. Binary formats compress their own content, so this is `None` for them.
+    #[must_use]
+    pub fn compression(&self) -> Compression {
+        match self.location.format {
+            Format::FixedWidth(ref format) => format.compression,
+            Format::Spreadsheet(_) => Compression::Auto,
+            Format::Csv(Csv { compression, .. }) | Format::Json { compression } => compression,
+            Format::Parquet { .. }
+            | Format::Arrow
+            | Format::Plugin(_)
+            | Format::Delta
+            | Format::Postgres { .. }
+            | Format::Database { .. }
+            | Format::Kafka(_) => Compression::None,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadOptions {
+    /// The maximum number of rows in a batch.
+    pub batch_rows: usize,
+    /// The approximate size of a piece of a text file. A longer record is not split.
+    pub chunk_bytes: usize,
+}
+
+/// The maximum number of cells in a batch, so that wide tables do not need more memory than others.
+const MAX_CELLS: usize = 1 << 19;
+
+impl ReadOptions {
+    /// The maximum number of rows in a batch with these columns.
+    pub fn rows_for(&self, schema: &Schema) -> usize {
+        self.batch_rows
+            .min(MAX_CELLS / schema.fields().len().max(1))
+            .max(1)
+    }
+}
+
+impl Default for ReadOptions {
+    fn default() -> Self {
+        Self {
+            batch_rows: 8192,
+            chunk_bytes: 1 << 20,
+        }
+    }
+}
+
+/// A file that was read, for the run log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InputFile {
+    /// Relative to the workspace if the file is inside it. A Delta table is one entry, `path@version`.
+    pub path: String,
+    /// The stored size, before any decompression.
+    pub bytes: u64,
+    /// `blake3:` and 64 hexadecimal digits: the hash of the stored bytes.
+    pub digest: String,
+    /// Includes malformed records.
+    pub records: u64,
+}
+
+/// A source with a known schema. No rows were read yet.
+pub struct OpenSource {
+    /// The schema of all batches: [`contract_schema`] or, without a contract, the columns of the files.
+    pub schema: SchemaRef,
+    /// The drift that the contract allows.
+    pub drift: Vec<Drift>,
+    /// The number of records, if it is known before they are read.
+    pub rows: Option<u64>,
+    pub reader: Box<dyn SourceReader>,
+}
+
+impl OpenSource {
+    /// A source without rows.
+    pub fn empty(contract: &Contract) -> Self {
+        Self {
+            schema: contract_schema(contract),
+            drift: Vec::new(),
+            rows: Some(0),
+            reader: Box::new(NoRows),
+        }
+    }
+}
+
+struct NoRows;
+
+impl SourceReader for NoRows {
+    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError> {
+        Ok(None)
+    }
+
+    fn finish(&self) -> Result<Vec<InputFile>, StorageError> {
+        Ok(Vec::new())
+    }
+
+    fn check_unchanged(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    fn position(&self) -> (u64, u64) {
+        (0, 0)
+    }
+}
+
+impl fmt::Debug for OpenSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OpenSource")
+            .field("schema", &self.schema)
+            .field("drift", &self.drift)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Splits a source into pieces, and distributes them to any number of workers.
+pub trait SourceReader: Send + Sync {
+    /// The next piece, in ascending order of [`Piece::seq`]. `None` at the end.
+    ///
+    /// # Errors
+    /// When a file cannot be read or decompressed.
+    fn next(&self) -> Result<Option<Box<dyn Piece>>, StorageError>;
+
+    /// The files that were read. Call it after [`Self::next`] has returned `None`.
+    ///
+    /// # Errors
+    /// [`StorageError::Changed`] when a file was modified, replaced or removed since the source was opened. Also when a typed file cannot be
+    /// read again for its digest.
+    fn finish(&self) -> Result<Vec<InputFile>, StorageError>;
+
+    /// Checks that the files have not changed since the source was opened. Call it after the second pass over a source.
+    ///
+    /// # Errors
+    /// [`StorageError::Changed`] when a file was modified, replaced or removed.
+    fn check_unchanged(&self) -> Result<(), StorageError>;
+
+    /// The drift that was found while the rows were read. The contract allows it.
+    fn late_drift(&self) -> Vec<Drift> {
+        Vec::new()
+    }
+
+    /// The stored bytes that were distributed so far, and the stored size of all files.
+    fn position(&self) -> (u64, u64);
+
+    /// Whether no two rows can have the same key of the contract, so that nobody has to look for them.
+    fn has_unique_keys(&self) -> bool {
+        false
+    }
+}
+
+/// A part of a source that is not decoded yet.
+pub trait Piece: Send {
+    /// The position of the piece in the source, from 0 and without gaps.
+    fn seq(&self) -> u64;
+
+    /// Converts the next rows of the piece. `None` at the end. This is the expensive part. Pieces can be decoded in parallel.
+    ///
+    /// # Errors
+    /// When a typed file is damaged, or the contract does not allow the columns of a record. Invalid text records are not errors but
+    /// [`Decoded::malformed`].
+    fn next_batch(&mut self) -> Result<Option<Decoded>, StorageError>;
+}
+
+/// A batch of a source. Its size is limited, whatever the data.
+#[derive(Debug)]
+pub struct Decoded {
+    pub rows: Rows,
+    /// The cells that could not be converted.
+    pub failures: Vec<CellFailures>,
+    pub malformed: Vec<Malformed>,
+    /// Includes malformed records.
+    pub records: u64,
+}
+
+/// The schema that the batches of a source must have. All columns are nullable, even required ones, because rules and not the reader check
+/// for nulls.
+#[must_use]
+pub fn contract_schema(contract: &Contract) -> SchemaRef {
+    let fields = contract.fields.iter();
+    let fields = fields.map(|field| {
+        to_arrow_field(&Column {
+            name: field.name.clone(),
+            ty: field.ty.clone(),
+            nullable: true,
+        })
+    });
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+}
+
+/// The size of the batches for `rows` rows: at most `max_rows`, and as equal as possible, to avoid a very small last batch.
+pub fn even_batch_rows(rows: usize, max_rows: usize) -> usize {
+    let batches = rows.div_ceil(max_rows).max(1);
+    rows.div_ceil(batches).max(1)
+}

@@ -1,0 +1,206 @@
+//! `since=`: what the successful runs of a scenario have read.
+
+use super::file::DataFile;
+use crate::digests::digest;
+use crate::error::StorageError;
+use crate::redaction::SourcePrivacy;
+use crate::rewrites::Rewrites;
+use runi_model::lock;
+use runi_model::record::FileRecord;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// What one or more runs have read.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Read {
+    /// Files and Delta tables by path, each as the last run has read it.
+    pub files: BTreeMap<String, Seen>,
+    /// See [`RunRecord::positions`](runi_model::record::RunRecord::positions).
+    pub values: BTreeMap<String, String>,
+}
+
+/// `at` is in milliseconds since 1970.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Seen {
+    /// The file had this content at this time, or later.
+    File { bytes: u64, digest: String, at: u64 },
+    /// The table had this version at this time, or earlier.
+    Table { version: u64, at: u64 },
+}
+
+impl Read {
+    /// Adds what later runs have read.
+    pub fn extend(&mut self, later: Self) {
+        self.files.extend(later.files);
+        self.values.extend(later.values);
+    }
+}
+
+/// What earlier runs have read.
+#[derive(Debug, Default)]
+pub struct ReadBefore {
+    pub read: Read,
+    privacy: SourcePrivacy,
+    /// The workspace.
+    root: PathBuf,
+    /// The files that seemed to be newer than the run that has read them, but still have the same content.
+    confirmed: Mutex<BTreeSet<String>>,
+    /// The files of the batch that the run replaces. A file is removed from here when the run finds that it still has its rows.
+    replaced: Mutex<BTreeMap<String, Seen>>,
+}
+
+impl ReadBefore {
+    pub fn new(
+        read: Read,
+        replaced: BTreeMap<String, Seen>,
+        privacy: SourcePrivacy,
+        root: &Path,
+    ) -> Self {
+        Self {
+            read,
+            privacy,
+            root: root.to_owned(),
+            confirmed: Mutex::default(),
+            replaced: Mutex::new(replaced),
+        }
+    }
+
+    /// Whether a file of the replaced batch lacks rows that it had then.
+    pub fn has_lost_rows(&self, name: &str) -> bool {
+        // A hidden name changes with the content.
+        !name.starts_with("blake3:")
+            && matches!(lock(&self.replaced).get(name), Some(Seen::File { .. }))
+    }
+
+    /// The newest version of a Delta table that a run has read, and when this run ended.
+    pub fn version(&self, table: &str) -> Option<(u64, SystemTime)> {
+        match self.read.files.get(table)? {
+            Seen::Table { version, at } => Some((*version, time(*at))),
+            Seen::File { .. } => None,
+        }
+    }
+
+    /// Leaves out the files that a run has read. `source` is the name of the view.
+    pub fn new_files(
+        &self,
+        source: &str,
+        files: Vec<DataFile>,
+    ) -> Result<Vec<DataFile>, StorageError> {
+        // An erasure may have changed one of these files just now, so this comes after they are listed.
+        let (rewrites, mut new) = (Rewrites::load(&self.root)?, Vec::new());
+        for file in files {
+            let earlier = lock(&self.replaced).get(&*file.name).cloned();
+            if let Some(Seen::File { bytes, digest, .. }) = earlier
+                && still_has(&file, bytes, &digest, &rewrites)?
+            {
+                lock(&self.replaced).remove(&*file.name);
+            }
+            if !self.has(source, &file, &rewrites)? {
+                new.push(file);
+            }
+        }
+        Ok(new)
+    }
+
+    /// What earlier runs have read, as a run knows it that has started at `now`. Later runs need not compare the same files again.
+    pub fn confirmed_at(&self, now: u64) -> Read {
+        let mut read = self.read.clone();
+        for name in lock(&self.confirmed).iter() {
+            if let Some(Seen::File { at, .. }) = read.files.get_mut(name) {
+                *at = now;
+            }
+        }
+        read
+    }
+
+    /// The name of a file in [`Read::files`].
+    pub fn name(&self, file: &FileRecord) -> String {
+        if self.is_hidden(&file.name, &file.path) {
+            hidden_name(&file.path, &file.digest)
+        } else {
+            file.path.clone()
+        }
+    }
+
+    /// Whether the path has a sensitive value, as in `name=Ann/part-0.parquet`.
+    fn is_hidden(&self, source: &str, path: &str) -> bool {
+        self.privacy.shown_path(source, path) != path
+    }
+
+    /// Whether a run has read this file as it is now. Only a file that was changed since is read, to compare its content.
+    fn has(
+        &self,
+        source: &str,
+        file: &DataFile,
+        rewrites: &Rewrites,
+    ) -> Result<bool, StorageError> {
+        if self.is_hidden(source, &file.name) {
+            return Ok(rewrites.history(&content(file)?).any(|content| {
+                self.read
+                    .files
+                    .contains_key(&hidden_name(&file.name, content))
+            }));
+        }
+        let Some(Seen::File { bytes, digest, at }) = self.read.files.get(&*file.name) else {
+            return Ok(false);
+        };
+        if *bytes != file.bytes {
+            return Ok(rewrites.has_changed(digest)
+                && rewrites
+                    .history(&content(file)?)
+                    .any(|content| content == digest));
+        }
+        if file.changed_at().is_some_and(|changed| changed < time(*at)) {
+            return Ok(true);
+        }
+        let is_same = rewrites
+            .history(&content(file)?)
+            .any(|content| content == digest);
+        if is_same {
+            lock(&self.confirmed).insert(file.name.to_string());
+        }
+        Ok(is_same)
+    }
+}
+
+/// Whoever can read a table can read its position. The hash of a path alone would let them try out values.
+fn hidden_name(path: &str, content: &str) -> String {
+    digest(blake3::hash(format!("{path}\0{content}").as_bytes()))
+}
+
+/// Whether a file has the rows that it had with this size and digest. It may have grown, or an erasure may have changed it.
+pub fn still_has(
+    file: &DataFile,
+    bytes: u64,
+    digest: &str,
+    rewrites: &Rewrites,
+) -> Result<bool, StorageError> {
+    Ok(start_of(file, bytes)? == digest
+        || rewrites
+            .history(&content(file)?)
+            .any(|content| content == digest))
+}
+
+/// The digest of a file.
+pub fn content(file: &DataFile) -> Result<String, StorageError> {
+    start_of(file, u64::MAX)
+}
+
+fn start_of(file: &DataFile, bytes: u64) -> Result<String, StorageError> {
+    let mut hasher = blake3::Hasher::new();
+    hasher
+        .update_reader(file.open()?.reader().take(bytes))
+        .map_err(StorageError::io("read", &*file.name))?;
+    Ok(digest(hasher.finalize()))
+}
+
+fn time(at: u64) -> SystemTime {
+    UNIX_EPOCH
+        .checked_add(Duration::from_millis(at))
+        .unwrap_or(UNIX_EPOCH)
+}

@@ -1,0 +1,254 @@
+//! Aggregates of DataFusion with other accumulators where its own are wrong or missing.
+//!
+//! - Many aggregates cannot forget the rows that leave a moving frame, and floats do not forget them completely (see `moving_frames`).
+//! - Some ignore or refuse `distinct` (see `distinct_rows`).
+//! - `percentile_cont` interpolates with six digits (see `percentiles`).
+//! - With `group by`, `corr` adds up squares, so the result for large values is noise. Without, it does not.
+
+use super::distinct_rows::DistinctRows;
+use super::moving_frames::Frame;
+use super::percentiles::Percentile;
+use crate::forward::forward;
+use arrow::datatypes::{DataType as ArrowType, FieldRef, Schema};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::expr::{AggregateFunctionParams, WindowFunctionParams};
+use datafusion::logical_expr::function::{
+    AccumulatorArgs, AggregateFunctionSimplification, StateFieldsArgs,
+};
+use datafusion::logical_expr::utils::AggregateOrderSensitivity;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, Documentation, GroupsAccumulator, ReversedUDAF,
+    SetMonotonicity, Signature,
+};
+use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
+use std::sync::Arc;
+
+/// Aggregates whose own accumulators are right.
+const RIGHT: [&str; 4] = ["count", "min", "max", "grouping"];
+
+/// Aggregates whose state consists of sums of their arguments, and which ignore `distinct` or refuse it.
+const OF_SUMS: [&str; 14] = [
+    "corr",
+    "covar_pop",
+    "covar_samp",
+    "regr_avgx",
+    "regr_avgy",
+    "regr_count",
+    "regr_intercept",
+    "regr_r2",
+    "regr_slope",
+    "regr_sxx",
+    "regr_sxy",
+    "regr_syy",
+    "stddev",
+    "stddev_pop",
+];
+
+/// Further aggregates that refuse `distinct`, or whose accumulator for it is wrong.
+const WITHOUT_DISTINCT: [&str; 4] = [
+    "approx_median",
+    "approx_percentile_cont",
+    "approx_percentile_cont_with_weight",
+    "percentile_cont",
+];
+
+/// Further aggregates whose state consists of a few numbers.
+const SMALL_STATE: [&str; 8] = [
+    "avg", "bit_and", "bit_or", "bool_and", "bool_or", "sum", "var", "var_pop",
+];
+
+/// Corrects an aggregate of DataFusion.
+pub(crate) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    if RIGHT.contains(&function.name()) {
+        function
+    } else {
+        Arc::new(AggregateUDF::new_from_impl(Corrected { inner: function }))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Corrected {
+    inner: Arc<AggregateUDF>,
+}
+
+impl Corrected {
+    fn needs_distinct_rows(&self, is_distinct: bool) -> bool {
+        is_distinct
+            && OF_SUMS
+                .iter()
+                .chain(&WITHOUT_DISTINCT)
+                .any(|name| *name == self.inner.name())
+    }
+}
+
+/// Whether the state of an aggregate contains floats, which lose digits when rows are subtracted. `avg` of whole numbers returns a float, but
+/// adds exactly.
+fn adds_floats(function: &AggregateUDF, args: &AccumulatorArgs<'_>) -> bool {
+    args.expr_fields
+        .iter()
+        .any(|field| field.data_type().is_floating())
+        || args.return_type().is_floating() && function.name() != "avg"
+}
+
+impl AggregateUDFImpl for Corrected {
+    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        if self.needs_distinct_rows(args.is_distinct) {
+            let types = args
+                .expr_fields
+                .iter()
+                .map(|field| field.data_type().clone())
+                .collect();
+            return Ok(Box::new(DistinctRows::new(
+                self.accumulator(AccumulatorArgs {
+                    is_distinct: false,
+                    ..args
+                })?,
+                types,
+            )));
+        }
+        if self.inner.name() == "percentile_cont" && args.return_type().is_floating() {
+            let call = Call::new(Arc::clone(&self.inner), args);
+            // Checks the arguments.
+            call.accumulator()?;
+            return Ok(Box::new(Percentile::new(&call.args())?));
+        }
+        self.inner.accumulator(args)
+    }
+
+    fn create_sliding_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>> {
+        let adds_floats = adds_floats(&self.inner, &args);
+        let call = Call::new(Arc::new(AggregateUDF::new_from_impl(self.clone())), args);
+        if !adds_floats
+            && let Ok(sliding) = self.inner.create_sliding_accumulator(call.args())
+            && sliding.supports_retract_batch()
+        {
+            return Ok(sliding);
+        }
+        Ok(Box::new(Frame::new(call)?))
+    }
+
+    fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
+        if self.needs_distinct_rows(args.is_distinct) {
+            return Ok(DistinctRows::state_fields(&args));
+        }
+        self.inner.state_fields(args)
+    }
+
+    fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
+        !matches!(self.inner.name(), "corr" | "percentile_cont")
+            && !self.needs_distinct_rows(args.is_distinct)
+            && self.inner.groups_accumulator_supported(args)
+    }
+
+    fn with_beneficial_ordering(
+        self: Arc<Self>,
+        beneficial_ordering: bool,
+    ) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+        let ordered =
+            Arc::clone(self.inner.inner()).with_beneficial_ordering(beneficial_ordering)?;
+        Ok(ordered.map(|inner| -> Arc<dyn AggregateUDFImpl> {
+            Arc::new(Self {
+                inner: Arc::new(AggregateUDF::new_from_shared_impl(inner)),
+            })
+        }))
+    }
+
+    fn reverse_expr(&self) -> ReversedUDAF {
+        match self.inner.reverse_udf() {
+            ReversedUDAF::Reversed(function) => ReversedUDAF::Reversed(corrected(function)),
+            other => other,
+        }
+    }
+
+    // The rest is as in DataFusion.
+
+    forward! {
+        to self.inner;
+        fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>>;
+        fn name(&self) -> &str;
+        fn aliases(&self) -> &[String];
+        fn schema_name(&self, params: &AggregateFunctionParams) -> Result<String>;
+        fn human_display(&self, params: &AggregateFunctionParams) -> Result<String>;
+        fn window_function_schema_name(&self, params: &WindowFunctionParams) -> Result<String>;
+        fn display_name(&self, params: &AggregateFunctionParams) -> Result<String>;
+        fn window_function_display_name(&self, params: &WindowFunctionParams) -> Result<String>;
+        fn signature(&self) -> &Signature;
+        fn return_type(&self, args: &[ArrowType]) -> Result<ArrowType>;
+        fn return_field(&self, args: &[FieldRef]) -> Result<FieldRef>;
+        fn is_nullable(&self) -> bool;
+        fn order_sensitivity(&self) -> AggregateOrderSensitivity;
+        fn simplify(&self) -> Option<AggregateFunctionSimplification>;
+        fn coerce_types(&self, args: &[ArrowType]) -> Result<Vec<ArrowType>>;
+        fn is_descending(&self) -> Option<bool>;
+        fn default_value(&self, ty: &ArrowType) -> Result<ScalarValue>;
+        fn supports_null_handling_clause(&self) -> bool;
+        fn supports_within_group_clause(&self) -> bool;
+        fn documentation(&self) -> Option<&Documentation>;
+    }
+
+    fn set_monotonicity(&self, ty: &ArrowType) -> SetMonotonicity {
+        self.inner.inner().set_monotonicity(ty)
+    }
+}
+
+/// An aggregate with its arguments. It can create any number of accumulators.
+#[derive(Debug)]
+pub(super) struct Call {
+    function: Arc<AggregateUDF>,
+    return_field: FieldRef,
+    schema: Schema,
+    ignore_nulls: bool,
+    order_bys: Vec<PhysicalSortExpr>,
+    is_reversed: bool,
+    name: String,
+    is_distinct: bool,
+    exprs: Vec<Arc<dyn PhysicalExpr>>,
+    expr_fields: Vec<FieldRef>,
+}
+
+impl Call {
+    fn new(function: Arc<AggregateUDF>, args: AccumulatorArgs<'_>) -> Self {
+        Self {
+            function,
+            return_field: args.return_field,
+            schema: args.schema.clone(),
+            ignore_nulls: args.ignore_nulls,
+            order_bys: args.order_bys.to_vec(),
+            is_reversed: args.is_reversed,
+            name: args.name.to_owned(),
+            is_distinct: args.is_distinct,
+            exprs: args.exprs.to_vec(),
+            expr_fields: args.expr_fields.to_vec(),
+        }
+    }
+
+    fn args(&self) -> AccumulatorArgs<'_> {
+        AccumulatorArgs {
+            return_field: Arc::clone(&self.return_field),
+            schema: &self.schema,
+            ignore_nulls: self.ignore_nulls,
+            order_bys: &self.order_bys,
+            is_reversed: self.is_reversed,
+            name: &self.name,
+            is_distinct: self.is_distinct,
+            exprs: &self.exprs,
+            expr_fields: &self.expr_fields,
+        }
+    }
+
+    pub(super) fn accumulator(&self) -> Result<Box<dyn Accumulator>> {
+        self.function.accumulator(self.args())
+    }
+
+    /// Whether the state of the accumulator consists of a few numbers, and not of the values of all rows.
+    pub(super) fn has_small_state(&self) -> bool {
+        !self.is_distinct
+            && OF_SUMS
+                .iter()
+                .chain(&SMALL_STATE)
+                .any(|name| *name == self.function.name())
+    }
+}

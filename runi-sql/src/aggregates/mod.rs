@@ -1,0 +1,9 @@
+//! Aggregates and moving windows without wrong results.
+
+pub(crate) mod collected;
+pub(crate) mod corrected;
+mod distinct_rows;
+mod interval_sum;
+mod moving_frames;
+mod percentiles;
+pub(crate) mod sums;

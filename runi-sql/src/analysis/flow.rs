@@ -1,0 +1,505 @@
+//! Whether a `select` gives the same rows in the batches of a stream as in one batch. Unknown operators are refused.
+
+use crate::resolved::{JoinKind, Relation, RelationKind, Scalar, ScalarKind, resolve_query};
+use runi_model::ir::{EventTime, QueryNode, WindowKind};
+use runi_model::schema::Schema;
+use runi_model::sql::{Flow, QueryFlow, Role, Unbounded};
+use runi_model::types::{DataType, TimeUnit};
+
+/// As [`Flow`], with the roles of the columns by position.
+enum Rows {
+    Table,
+    Stream(Vec<Option<Role>>),
+    /// With the name of the view.
+    Partner(String),
+}
+
+struct Analysis<'a> {
+    views: &'a [(String, Schema, Flow)],
+    window: Option<&'a WindowKind>,
+    joined: Vec<(String, EventTime)>,
+}
+
+/// See [`SqlEngine::flow`](runi_model::sql::SqlEngine::flow).
+pub(crate) fn flow(
+    query: &QueryNode,
+    views: &[(String, Schema, Flow)],
+    window: Option<&WindowKind>,
+) -> Result<QueryFlow, Unbounded> {
+    let schemas: Vec<_> = views
+        .iter()
+        .map(|(name, schema, _)| (name.clone(), schema.clone()))
+        .collect();
+    let relation = resolve_query(query, &schemas).map_err(|what| {
+        refused(
+            format!("a stream cannot use {what}"),
+            "write the rows to a table, and do this in a scenario that reads it",
+        )
+    })?;
+    let mut analysis = Analysis {
+        views,
+        window,
+        joined: Vec::new(),
+    };
+    let flow = match analysis.input(&relation)? {
+        None => Flow::Table,
+        Some(roles) => Flow::Stream(
+            relation
+                .columns
+                .iter()
+                .zip(roles)
+                .filter_map(|((name, _), role)| Some((name.clone(), role?)))
+                .collect(),
+        ),
+    };
+    Ok(QueryFlow {
+        flow,
+        joined: analysis.joined,
+    })
+}
+
+fn refused(why: impl Into<String>, help: impl Into<String>) -> Unbounded {
+    Unbounded {
+        why: why.into(),
+        help: help.into(),
+    }
+}
+
+fn unjoined(view: &str) -> Unbounded {
+    let help = format!(
+        "join `{view}` itself with the rows of the window, and limit its time in both directions: `join {view} b on … and b.at between a.at and \
+         a.at + interval '10 minutes'`; only the rows of the window may lack a partner"
+    );
+    refused(
+        format!("`{view}` is a second stream, and all of its rows would have to be kept"),
+        help,
+    )
+}
+
+fn position(scalar: &Scalar) -> Option<usize> {
+    if let ScalarKind::Column { depth: 0, index } = scalar.kind {
+        Some(index)
+    } else {
+        None
+    }
+}
+
+fn role(roles: &[Option<Role>], scalar: &Scalar) -> Option<Role> {
+    *roles.get(position(scalar)?)?
+}
+
+impl Analysis<'_> {
+    /// The roles of the columns. `None` for a table.
+    fn input(&mut self, relation: &Relation) -> Result<Option<Vec<Option<Role>>>, Unbounded> {
+        match self.rows(relation)? {
+            Rows::Table => Ok(None),
+            Rows::Stream(roles) => Ok(Some(roles)),
+            Rows::Partner(view) => Err(unjoined(&view)),
+        }
+    }
+
+    /// Fails unless these roles tell windows apart. `what` names the operator, and `place` where the columns belong.
+    fn bounded(
+        &self,
+        roles: impl Iterator<Item = Option<Role>>,
+        what: &str,
+        place: &str,
+    ) -> Result<(), Unbounded> {
+        let help = match self.window {
+            Some(window) if window.is_bounded_by(&roles.flatten().collect::<Vec<_>>()) => {
+                return Ok(());
+            }
+            Some(window) => format!("add `{}` to {place}", window.columns()),
+            None => format!(
+                "add `@window(1m, on=COLUMN)` to the scenario, and `window_start` to {place}"
+            ),
+        };
+        Err(refused(
+            format!("{what} would need all rows of the stream"),
+            help,
+        ))
+    }
+
+    fn rows(&mut self, relation: &Relation) -> Result<Rows, Unbounded> {
+        let (input, scalars): (&Relation, Vec<&Scalar>) = match &relation.kind {
+            RelationKind::View(name) => {
+                return Ok(
+                    match self
+                        .views
+                        .iter()
+                        .find(|(view, ..)| view == name)
+                        .map(|(.., flow)| flow)
+                    {
+                        Some(Flow::Table) => Rows::Table,
+                        Some(Flow::Stream(roles)) => Rows::Stream(
+                            relation
+                                .columns
+                                .iter()
+                                .map(|(name, _)| roles.get(name).copied())
+                                .collect(),
+                        ),
+                        Some(Flow::Partner) => Rows::Partner(name.clone()),
+                        None => {
+                            return Err(refused(
+                                format!("a stream cannot use `{name}`"),
+                                "read these rows from a source",
+                            ));
+                        }
+                    },
+                );
+            }
+            RelationKind::Values(rows) => {
+                return self.subqueries(rows.iter().flatten()).map(|()| Rows::Table);
+            }
+            RelationKind::Alias(input, _) => return self.rows(input),
+            RelationKind::Join(..) => return self.join(relation, None),
+            RelationKind::Filter(input, condition)
+                if matches!(input.kind, RelationKind::Join(_, JoinKind::Inner, ..)) =>
+            {
+                return self.join(input, Some(condition));
+            }
+            RelationKind::UnionAll(parts) => return self.union(parts),
+            RelationKind::Filter(input, condition) => (input, vec![condition]),
+            RelationKind::Project(input, values) | RelationKind::Window(input, values) => {
+                (input, values.iter().collect())
+            }
+            RelationKind::Group(input, keys, values) => {
+                (input, keys.iter().chain(values).collect())
+            }
+            RelationKind::Sort(input, keys) => (input, keys.iter().map(|key| &key.value).collect()),
+            RelationKind::Limit(input, ..) | RelationKind::Distinct(input) => (input, Vec::new()),
+        };
+        self.subqueries(scalars)?;
+        let Some(mut roles) = self.input(input)? else {
+            return Ok(Rows::Table);
+        };
+        match &relation.kind {
+            RelationKind::Project(_, values) => {
+                roles = values.iter().map(|value| role(&roles, value)).collect()
+            }
+            RelationKind::Group(_, keys, _) => {
+                roles = keys.iter().map(|key| role(&roles, key)).collect();
+                self.bounded(roles.iter().copied(), "this aggregate", "the `group by`")?;
+            }
+            RelationKind::Window(_, functions) => {
+                for function in functions {
+                    let over = if let ScalarKind::Aggregate(call) = &function.kind {
+                        call.over.as_ref()
+                    } else {
+                        None
+                    };
+                    let keys = over.into_iter().flat_map(|over| &over.partition);
+                    self.bounded(
+                        keys.map(|key| role(&roles, key)),
+                        "this window function",
+                        "its `partition by`",
+                    )?;
+                }
+            }
+            RelationKind::Distinct(_) => self.bounded(
+                roles.iter().copied(),
+                "the search for distinct rows",
+                "the columns",
+            )?,
+            RelationKind::Limit(..) => {
+                let help = "keep the first rows of each window: `qualify row_number() over (partition by window_start order by …) <= 10`";
+                return Err(refused("`limit` would need all rows of the stream", help));
+            }
+            _ => {}
+        }
+        roles.resize(relation.columns.len(), None);
+        Ok(Rows::Stream(roles))
+    }
+
+    fn union(&mut self, parts: &[Relation]) -> Result<Rows, Unbounded> {
+        let flows = parts
+            .iter()
+            .map(|part| self.input(part))
+            .collect::<Result<Vec<_>, _>>()?;
+        if flows.iter().any(Option::is_some) && flows.iter().any(Option::is_none) {
+            return Err(refused(
+                "each batch would add the rows of the table to this `union` again",
+                "write the table in a scenario of its own",
+            ));
+        }
+        let common = |a: Vec<Option<Role>>, b: Vec<Option<Role>>| {
+            a.into_iter()
+                .zip(b)
+                .map(|(a, b)| a.filter(|_| a == b))
+                .collect()
+        };
+        Ok(flows
+            .into_iter()
+            .flatten()
+            .reduce(common)
+            .map_or(Rows::Table, Rows::Stream))
+    }
+
+    /// `filter` is the `where` above an inner join.
+    fn join(&mut self, join: &Relation, filter: Option<&Scalar>) -> Result<Rows, Unbounded> {
+        let RelationKind::Join(left, kind, right, on) = &join.kind else {
+            return self.rows(join);
+        };
+        let mut conditions = Vec::new();
+        on.iter()
+            .chain(filter)
+            .for_each(|condition| conjuncts(condition, &mut conditions));
+        self.subqueries(conditions.iter().copied())?;
+        let (width, sides) = (left.columns.len(), [self.rows(left)?, self.rows(right)?]);
+        let of_side = |side: &Rows, width: usize| {
+            if let Rows::Stream(roles) = side {
+                roles.clone()
+            } else {
+                vec![None; width]
+            }
+        };
+        let mut roles = [
+            of_side(&sides[0], width),
+            of_side(&sides[1], right.columns.len()),
+        ]
+        .concat();
+        // Whether the rows of a side are returned if they have no partner, or only once if they have several.
+        let keeps_left = !matches!(kind, JoinKind::Inner | JoinKind::Right);
+        let keeps_right = matches!(kind, JoinKind::Right | JoinKind::Full);
+        match &sides {
+            [Rows::Table, Rows::Table] => return Ok(Rows::Table),
+            [Rows::Stream(_), Rows::Partner(view)] if !keeps_right => {
+                self.within_time(view, right, width, &roles, &conditions)?
+            }
+            [Rows::Partner(view), Rows::Stream(_)] if !keeps_left => {
+                self.within_time(view, left, 0, &roles, &conditions)?
+            }
+            [Rows::Partner(view), _] | [_, Rows::Partner(view)] => return Err(unjoined(view)),
+            [Rows::Stream(_), Rows::Stream(_)] => {
+                let equal = conditions.iter().map(|condition| match &condition.kind {
+                    ScalarKind::Binary(a, operator, b)
+                        if operator == "=" || operator == "is not distinct from" =>
+                    {
+                        let is_across = (position(a)? < width) != (position(b)? < width);
+                        role(&roles, a).filter(|own| is_across && Some(*own) == role(&roles, b))
+                    }
+                    _ => None,
+                });
+                self.bounded(
+                    equal,
+                    "this join",
+                    "the columns that `on` compares with `=`",
+                )?;
+            }
+            [Rows::Stream(_), Rows::Table] if !keeps_right => {}
+            [Rows::Table, Rows::Stream(_)] if !keeps_left => {}
+            _ => {
+                let why =
+                    "whether a row of the table has a partner depends on all rows of the stream";
+                return Err(refused(
+                    why,
+                    "use a `join`, or a `left join` with the stream on the left",
+                ));
+            }
+        }
+        // A side that may be missing has nulls, which all windows share.
+        let may_be_null = |at: usize| if at < width { keeps_right } else { keeps_left };
+        roles
+            .iter_mut()
+            .enumerate()
+            .filter(|(at, _)| may_be_null(*at))
+            .for_each(|(_, role)| *role = None);
+        roles.truncate(join.columns.len());
+        Ok(Rows::Stream(roles))
+    }
+
+    /// Finds the conditions that limit a time of the second stream in both directions. Its columns start at `first`.
+    fn within_time(
+        &mut self,
+        view: &str,
+        partner: &Relation,
+        first: usize,
+        roles: &[Option<Role>],
+        conditions: &[&Scalar],
+    ) -> Result<(), Unbounded> {
+        if !matches!(self.window, Some(WindowKind::Fixed { .. })) {
+            return Err(refused(
+                "sessions cannot be joined with a second stream",
+                "use a tumbling or a sliding window",
+            ));
+        }
+        let at_most: Vec<_> = conditions
+            .iter()
+            .flat_map(|condition| at_most(condition))
+            .filter_map(|(a, b)| shifted(a).zip(shifted(b)))
+            .collect();
+        let own = |at: usize| {
+            roles
+                .get(at)
+                .copied()
+                .flatten()
+                .filter(|role| !matches!(role, Role::By(_)))
+        };
+        let schema = self
+            .views
+            .iter()
+            .find(|(name, ..)| name == view)
+            .map(|(_, schema, _)| schema);
+        for (at, (name, _)) in (first..).zip(&partner.columns) {
+            let lower = at_most
+                .iter()
+                .filter(|((a, _), (b, _))| *b == at && own(*a).is_some());
+            let from = lower.map(|((_, a), (_, b))| a.saturating_sub(*b)).max();
+            // The end of a window is just after its last time.
+            let upper = at_most
+                .iter()
+                .filter(|((a, _), (b, _))| *a == at && own(*b).is_some());
+            let to = upper
+                .map(|((_, a), (of, b))| {
+                    b.saturating_sub(*a)
+                        .saturating_add(i64::from(own(*of) == Some(Role::End)))
+                })
+                .min();
+            let Some((from, to)) = from.zip(to) else {
+                continue;
+            };
+            if schema
+                .and_then(|schema| schema.get(name))
+                .is_none_or(|column| column.nullable)
+            {
+                return Err(refused(
+                    format!("the time `{name}` of `{view}` may be null"),
+                    format!("add `@required` to `{name}` in the contract"),
+                ));
+            }
+            self.joined.push((
+                view.to_owned(),
+                EventTime {
+                    column: name.clone(),
+                    from: from.min(to),
+                    to,
+                },
+            ));
+            return Ok(());
+        }
+        Err(unjoined(view))
+    }
+
+    /// Fails if a subquery reads a stream.
+    fn subqueries<'s>(
+        &mut self,
+        scalars: impl IntoIterator<Item = &'s Scalar>,
+    ) -> Result<(), Unbounded> {
+        let mut open: Vec<&Scalar> = scalars.into_iter().collect();
+        while let Some(scalar) = open.pop() {
+            match &scalar.kind {
+                ScalarKind::Column { .. }
+                | ScalarKind::Literal(_)
+                | ScalarKind::Exists(_)
+                | ScalarKind::Subquery(_) => {}
+                ScalarKind::Cast(value) | ScalarKind::TryCast(value) | ScalarKind::In(value, _) => {
+                    open.push(value)
+                }
+                ScalarKind::Binary(a, _, b) => open.extend([&**a, &**b]),
+                ScalarKind::Call(_, args) => open.extend(args),
+                ScalarKind::Case(arms, other) => open.extend(
+                    arms.iter()
+                        .flat_map(|(a, b)| [a, b])
+                        .chain(other.as_deref()),
+                ),
+                ScalarKind::Aggregate(call) => {
+                    let order = call
+                        .order
+                        .iter()
+                        .chain(call.over.iter().flat_map(|over| &over.order))
+                        .map(|key| &key.value);
+                    open.extend(
+                        call.args
+                            .iter()
+                            .chain(&call.filter)
+                            .chain(order)
+                            .chain(call.over.iter().flat_map(|over| &over.partition)),
+                    );
+                }
+            }
+            if let ScalarKind::Exists(query)
+            | ScalarKind::Subquery(query)
+            | ScalarKind::In(_, query) = &scalar.kind
+                && !matches!(self.rows(query), Ok(Rows::Table))
+            {
+                return Err(refused(
+                    "this subquery would need all rows of the stream",
+                    "write a join that compares `window_start` with `=`",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn conjuncts<'s>(condition: &'s Scalar, found: &mut Vec<&'s Scalar>) {
+    match &condition.kind {
+        ScalarKind::Binary(a, operator, b) if operator == "and" => {
+            conjuncts(a, found);
+            conjuncts(b, found);
+        }
+        _ => found.push(condition),
+    }
+}
+
+/// The pairs `(a, b)` for which a true condition implies `a <= b`.
+fn at_most(condition: &Scalar) -> Vec<(&Scalar, &Scalar)> {
+    match &condition.kind {
+        ScalarKind::Binary(a, operator, b) => match (&**a, operator.as_str(), &**b) {
+            (a, "<" | "<=", b) | (b, ">" | ">=", a) => vec![(a, b)],
+            (a, "=", b) => vec![(a, b), (b, a)],
+            _ => Vec::new(),
+        },
+        ScalarKind::Call(name, args) => match (name.as_str(), args.as_slice()) {
+            ("between", [value, low, high]) => vec![(low, value), (value, high)],
+            _ => Vec::new(),
+        },
+        _ => Vec::new(),
+    }
+}
+
+/// A timestamp as the position of a column and the microseconds that are added to it.
+fn shifted(scalar: &Scalar) -> Option<(usize, i64)> {
+    let DataType::Timestamp { unit, zone } = &scalar.ty else {
+        return None;
+    };
+    let digits = |unit: &TimeUnit| {
+        [
+            TimeUnit::Second,
+            TimeUnit::Millisecond,
+            TimeUnit::Microsecond,
+        ]
+        .iter()
+        .take_while(|own| *own != unit)
+        .count()
+    };
+    match &scalar.kind {
+        ScalarKind::Cast(value) => {
+            let is_exact = matches!(&value.ty, DataType::Timestamp { unit: from, zone: own } if own == zone && digits(from) <= digits(unit));
+            shifted(value).filter(|_| is_exact)
+        }
+        ScalarKind::Binary(value, operator, interval) if interval.ty == DataType::Interval => {
+            let ScalarKind::Literal(Some(text)) = &interval.kind else {
+                return None;
+            };
+            let parts: Vec<i64> = text
+                .split(' ')
+                .filter_map(|part| part.parse().ok())
+                .collect();
+            // Months, and days with a change of the clocks, have different lengths.
+            let &[0, days, micros] = parts.as_slice() else {
+                return None;
+            };
+            let length = days.checked_mul(86_400_000_000)?.checked_add(micros)?;
+            let is_exact = (days == 0 || zone.as_deref().is_none_or(|zone| zone == "UTC"))
+                && length % [1_000_000, 1_000, 1, 1].get(digits(unit))? == 0;
+            let (at, before) = shifted(value).filter(|_| is_exact)?;
+            match operator.as_str() {
+                "+" => Some((at, before.checked_add(length)?)),
+                "-" => Some((at, before.checked_sub(length)?)),
+                _ => None,
+            }
+        }
+        _ => Some((position(scalar)?, 0)),
+    }
+}

@@ -1,0 +1,392 @@
+//! Finds the [`Operator`] of an expression. Its rule says how the result depends on the parts.
+
+use crate::analysis::nulls::is_not_null_literal;
+use crate::functions::bounded::CONCAT;
+use crate::functions::checked::{CHECKED, is_nonzero_literal};
+use crate::functions::durations::TO_INTERVAL;
+use crate::functions::interval_length::INTERVAL_LENGTH;
+use crate::functions::registry::null_only_from_arguments;
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::{Expr, Operator as SqlOperator};
+use regex_syntax::hir::{Class, HirKind};
+use runi_model::sql::{MaskSet, Operator};
+
+/// Functions that are null only if all of their arguments are, or never.
+const NULL_ONLY_FROM_NULLS: &[&str] = &[
+    "coalesce",
+    "greatest",
+    "least",
+    "nvl",
+    "concat",
+    "concat_ws",
+    "make_array",
+    "named_struct",
+    "struct",
+    "get_field",
+];
+
+/// Aggregates and window functions that are null only if there is no value.
+const NULL_WITHOUT_VALUES: &[&str] = &[
+    "array_agg",
+    "avg",
+    "bool_and",
+    "bool_or",
+    "first_value",
+    "lag",
+    "last_value",
+    "lead",
+    "max",
+    "median",
+    "min",
+    "nth_value",
+    "string_agg",
+    "sum",
+];
+
+/// The operator of an expression for its direct parts. In case of doubt, their values decide whether the result is null.
+pub(super) fn operator(expr: &Expr) -> Operator {
+    let is_computation = match expr {
+        Expr::IsNull(_) | Expr::IsNotNull(_) | Expr::IsUnknown(_) | Expr::IsNotUnknown(_) => {
+            return Operator::Presence;
+        }
+        // `false and null` is false, `true and null` is null.
+        Expr::BinaryExpr(binary) => !matches!(binary.op, SqlOperator::And | SqlOperator::Or),
+        // If a bound or an item is null, the value decides whether the result is null.
+        Expr::Between(between) => {
+            is_not_null_literal(&between.low) && is_not_null_literal(&between.high)
+        }
+        Expr::InList(list) => list.list.iter().all(is_not_null_literal),
+        Expr::ScalarFunction(function) if function.name() == "nullif" => makes_blank_null(expr),
+        Expr::ScalarFunction(function) => {
+            let name = function.name();
+            null_only_from_arguments(name)
+                || NULL_ONLY_FROM_NULLS.contains(&name)
+                || [CHECKED, CONCAT, INTERVAL_LENGTH, TO_INTERVAL].contains(&name)
+        }
+        Expr::Alias(_)
+        | Expr::Cast(_)
+        | Expr::Not(_)
+        | Expr::Negative(_)
+        | Expr::Like(_)
+        | Expr::SimilarTo(_)
+        | Expr::IsTrue(_)
+        | Expr::IsFalse(_)
+        | Expr::IsNotTrue(_)
+        | Expr::IsNotFalse(_) => true,
+        _ => false,
+    };
+    if is_computation {
+        Operator::Computation
+    } else {
+        Operator::Condition
+    }
+}
+
+/// Whether it is `nullif(text, '')`: see [`runi_model::sql::Dependence::blank`].
+pub(super) fn makes_blank_null(expr: &Expr) -> bool {
+    matches!(expr, Expr::ScalarFunction(function) if function.name() == "nullif" && function.args.get(1).is_some_and(is_empty_text))
+}
+
+/// The text of which an expression only tells whether it is empty, such as `name` in `name <> ''` and in `length(name) > 0`.
+pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
+    use SqlOperator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
+    let (left, op, right) = match expr {
+        Expr::InList(list) if list.list.iter().all(is_empty_text) => return Some(&list.expr),
+        Expr::BinaryExpr(binary) => (binary.left.as_ref(), binary.op, binary.right.as_ref()),
+        _ => return None,
+    };
+    if !matches!(
+        op,
+        Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom
+    ) {
+        return None;
+    }
+    // No text is before the empty one.
+    if is_empty_text(right) {
+        return Some(left);
+    }
+    if is_empty_text(left) {
+        return Some(right);
+    }
+    let (length, op, limit) = if right.any_column_refs() {
+        (right, op.swap()?, left)
+    } else {
+        (left, op, right)
+    };
+    let limit = without_wrappers(limit);
+    let is = |number: i64| match limit {
+        Expr::Literal(value, _) if value.data_type().is_integer() => value
+            .cast_to(&DataType::Int64)
+            .is_ok_and(|value| value == number.into()),
+        _ => false,
+    };
+    let is_blank_or_not = match op {
+        GtEq | Lt => is(1),
+        _ => is(0),
+    };
+    match without_default(length) {
+        Expr::ScalarFunction(function)
+            if is_blank_or_not
+                && ["character_length", "octet_length"].contains(&function.name()) =>
+        {
+            function.args.first()
+        }
+        _ => None,
+    }
+}
+
+/// The expression inside of casts, and of the alias of a function that was called by another name.
+pub(super) fn without_wrappers(expr: &Expr) -> &Expr {
+    match expr {
+        Expr::Alias(alias) => without_wrappers(&alias.expr),
+        Expr::Cast(cast) => without_wrappers(&cast.expr),
+        other => other,
+    }
+}
+
+/// Also without a constant for null, as in `coalesce(x, 0)`.
+fn without_default(expr: &Expr) -> &Expr {
+    match without_wrappers(expr) {
+        Expr::ScalarFunction(function) if ["coalesce", "nvl"].contains(&function.name()) => {
+            match function.args.as_slice() {
+                [value, default] if !default.any_column_refs() => without_wrappers(value),
+                _ => expr,
+            }
+        }
+        other => other,
+    }
+}
+
+/// The operator of an aggregate for its arguments.
+pub(super) fn aggregate(name: &str) -> Operator {
+    match name {
+        "count" => Operator::Presence,
+        name if NULL_WITHOUT_VALUES.contains(&name) => Operator::Aggregate,
+        _ => Operator::Condition,
+    }
+}
+
+/// The masks that still hide a value after this expression was computed from it. After any other computation, a mask could show too much: the
+/// last four characters of `concat('....', left(name, 4))` are the first ones of the name.
+pub(super) fn masks_after(expr: &Expr) -> MaskSet {
+    let is_value = MaskSet::VALUE.or(MaskSet::ALONE);
+    let same_text = MaskSet::KEYED
+        .or(MaskSet::PARTIAL)
+        .or(is_value)
+        .or(MaskSet::EVERY);
+    match expr {
+        Expr::Alias(_) => MaskSet::ALL,
+        Expr::Cast(cast) if cast.field.data_type().is_string() => MaskSet::ALL,
+        Expr::Cast(cast) if *cast.field.data_type() == DataType::Boolean => MaskSet::NONE,
+        Expr::Cast(_) => MaskSet::KEYED
+            .or(MaskSet::GENERALISE)
+            .or(is_value)
+            .or(MaskSet::EVERY),
+        Expr::BinaryExpr(binary) => match binary.op {
+            // The length of an encrypted text is visible, so no other text may be added to it.
+            SqlOperator::StringConcat => {
+                joined([binary.left.as_ref(), binary.right.as_ref()].into_iter())
+            }
+            SqlOperator::Divide if drops_digits(&binary.right) => MaskSet::ENCRYPT,
+            // All numbers and dates have the same length. After an operation with a constant, the value can still be read.
+            SqlOperator::Plus
+            | SqlOperator::Minus
+            | SqlOperator::Multiply
+            | SqlOperator::Divide
+            | SqlOperator::Modulo => {
+                let is_constant = |side: &Expr| match binary.op {
+                    SqlOperator::Plus | SqlOperator::Minus => !side.any_column_refs(),
+                    SqlOperator::Modulo => false,
+                    _ => is_nonzero_literal(side),
+                };
+                let is_readable = is_constant(&binary.left) || is_constant(&binary.right);
+                if is_readable {
+                    MaskSet::ENCRYPT.or(MaskSet::VALUE).or(MaskSet::EVERY)
+                } else {
+                    MaskSet::ENCRYPT
+                }
+            }
+            _ => MaskSet::NONE,
+        },
+        Expr::Not(_) | Expr::Negative(_) => MaskSet::VALUE,
+        Expr::ScalarFunction(function) => match (function.name(), function.args.as_slice()) {
+            ("lower" | "upper" | "initcap" | "btrim" | "ltrim" | "rtrim", [_])
+            | ("coalesce" | "nvl", _) => same_text,
+            ("nullif", [_, other]) if is_empty_text(other) => same_text,
+            // These compare the value with another one.
+            ("greatest" | "least" | "nullif", _) => is_value,
+            (CONCAT, args) => joined(args.iter()),
+            // These skip nulls, so one of the arguments can remain.
+            ("concat" | "concat_ws" | "make_array", _) => MaskSet::HASH.or(is_value),
+            ("struct" | "named_struct", _) => is_value,
+            // Of a map, the trace knows better.
+            ("get_field", _) => MaskSet::ALL,
+            // Without `g`, it would only remove the first character. The result can be empty because of the value.
+            ("regexp_replace", [_, pattern, to, flags])
+                if cleans(pattern) && is_separator(to) && is_text(flags, &["g", "gi", "ig"]) =>
+            {
+                MaskSet::KEYED.or(MaskSet::PARTIAL).or(MaskSet::ALONE)
+            }
+            ("replace" | "translate", [_, from, to]) if is_shorter_punctuation(from, to) => {
+                same_text
+            }
+            ("date_part", [part, _]) if is_text(part, &["year"]) => MaskSet::GENERALISE,
+            // A week can begin in another month.
+            ("date_trunc", [part, _])
+                if is_text(
+                    part,
+                    &[
+                        "year", "quarter", "month", "day", "hour", "minute", "second",
+                    ],
+                ) =>
+            {
+                MaskSet::GENERALISE
+            }
+            _ => MaskSet::NONE,
+        },
+        _ => MaskSet::NONE,
+    }
+}
+
+/// Whether a division by this constant returns a whole number without the last digits, as in `salary / 10000`.
+fn drops_digits(divisor: &Expr) -> bool {
+    let Expr::Literal(value, _) = divisor else {
+        return false;
+    };
+    let number = value
+        .data_type()
+        .is_integer()
+        .then(|| value.cast_to(&DataType::Int64));
+    matches!(number, Some(Ok(ScalarValue::Int64(Some(number)))) if number.unsigned_abs() >= 10)
+}
+
+/// For texts that are joined. Beside constants, a column is still alone.
+fn joined<'e>(parts: impl Iterator<Item = &'e Expr>) -> MaskSet {
+    let is_alone = parts.filter(|part| part.any_column_refs()).count() < 2;
+    let masks = MaskSet::HASH.or(MaskSet::VALUE).or(MaskSet::EVERY);
+    if is_alone {
+        masks.or(MaskSet::ALONE)
+    } else {
+        masks
+    }
+}
+
+/// Whether it is a text of at most one character that is no letter and no digit.
+fn is_separator(expr: &Expr) -> bool {
+    literal_text(expr).is_some_and(|text| text.len() < 2 && !text.contains(char::is_alphanumeric))
+}
+
+fn literal_text(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Cast(cast) => literal_text(&cast.expr),
+        Expr::Literal(value, _) => value.try_as_str().flatten(),
+        _ => None,
+    }
+}
+
+fn is_empty_text(expr: &Expr) -> bool {
+    literal_text(expr) == Some("")
+}
+
+fn is_text(expr: &Expr, texts: &[&str]) -> bool {
+    literal_text(expr)
+        .is_some_and(|text| texts.iter().any(|known| known.eq_ignore_ascii_case(text)))
+}
+
+/// Whether a pattern finds characters that do not tell texts apart: no digits, and no letters or all of them, as `[^0-9+]` does.
+fn cleans(pattern: &Expr) -> bool {
+    let Some(Ok(hir)) = literal_text(pattern).map(regex_syntax::parse) else {
+        return false;
+    };
+    let class = match hir.kind() {
+        HirKind::Repetition(repetition) => repetition.sub.kind(),
+        kind => kind,
+    };
+    let HirKind::Class(Class::Unicode(class)) = class else {
+        return false;
+    };
+    let finds = |c: char| {
+        class
+            .iter()
+            .any(|range| (range.start()..=range.end()).contains(&c))
+    };
+    // Punctuation and spaces are few characters.
+    let mut found = class
+        .iter()
+        .flat_map(|range| range.start()..=range.end())
+        .take(1000);
+    let has_all_letters = || {
+        let has_all_others = class
+            .iter()
+            .any(|range| range.start() <= '\u{80}' && range.end() == char::MAX);
+        has_all_others && ('a'..='z').chain('A'..='Z').all(finds)
+    };
+    !('0'..='9').any(finds) && (has_all_letters() || !found.any(char::is_alphanumeric))
+}
+
+/// Whether both are texts without letters and digits, and `to` is not longer. Otherwise, the length would show how often `from` was replaced.
+fn is_shorter_punctuation(from: &Expr, to: &Expr) -> bool {
+    let (Some(from), Some(to)) = (literal_text(from), literal_text(to)) else {
+        return false;
+    };
+    to.len() <= from.len()
+        && ![from, to]
+            .iter()
+            .any(|text| text.contains(char::is_alphanumeric))
+}
+
+/// Like [`masks_after`], for aggregates and window functions.
+pub(super) fn masks_after_aggregate(name: &str) -> MaskSet {
+    match name {
+        "first_value" | "last_value" | "nth_value" | "lag" | "lead" => MaskSet::ALL,
+        // Equal hashes would tell which of two values is greater.
+        "min" | "max" => MaskSet::GENERALISE
+            .or(MaskSet::ENCRYPT)
+            .or(MaskSet::VALUE)
+            .or(MaskSet::ALONE),
+        "array_agg" | "string_agg" => MaskSet::VALUE.or(MaskSet::ALONE),
+        "avg" | "median" => MaskSet::GENERALISE.or(MaskSet::ENCRYPT),
+        "sum" => MaskSet::ENCRYPT,
+        _ => MaskSet::NONE,
+    }
+}
+
+/// The part that is null in exactly the same rows: `x` for `lower(x)`, and for `case when … then lower(x) else x end`.
+pub(crate) fn null_with(expr: &Expr) -> Option<&Expr> {
+    let only_part = |parts: &mut dyn Iterator<Item = &Expr>| -> Option<usize> {
+        let mut others = parts
+            .enumerate()
+            .filter(|(_, part)| !is_not_null_literal(part))
+            .map(|(index, _)| index);
+        others.next().filter(|_| others.next().is_none())
+    };
+    match expr {
+        Expr::Column(_) => Some(expr),
+        Expr::Alias(alias) => null_with(&alias.expr),
+        Expr::Cast(cast) => null_with(&cast.expr),
+        Expr::Not(inner) | Expr::Negative(inner) => null_with(inner),
+        Expr::BinaryExpr(binary) if operator(expr) == Operator::Computation => {
+            let is_distinct = matches!(
+                binary.op,
+                SqlOperator::IsDistinctFrom | SqlOperator::IsNotDistinctFrom
+            );
+            let parts = [binary.left.as_ref(), binary.right.as_ref()];
+            only_part(&mut parts.into_iter())
+                .filter(|_| !is_distinct)
+                .and_then(|index| null_with(parts.get(index)?))
+        }
+        Expr::ScalarFunction(function) if null_only_from_arguments(function.name()) => {
+            only_part(&mut function.args.iter())
+                .and_then(|index| null_with(function.args.get(index)?))
+        }
+        Expr::Case(case) => {
+            let otherwise = null_with(case.else_expr.as_deref()?)?;
+            case.when_then_expr
+                .iter()
+                .all(|(_, then)| null_with(then) == Some(otherwise))
+                .then_some(otherwise)
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,195 @@
+//! Finds constants that cannot be computed, such as `factorial(100)` or `1 / 0`, and invalid options, such as `encode(name, 'x')`. They
+//! would make every run fail.
+
+use super::display::display;
+use super::trial::default_value;
+use crate::execution::evaluate::evaluation_message;
+use crate::functions::checked::check_arithmetic;
+use crate::messages::not_allowed;
+use crate::parser::text::SqlText;
+use arrow::array::RecordBatch;
+use arrow::datatypes::Schema;
+use arrow::record_batch::RecordBatchOptions;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, DataFusionError, Result};
+use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, Volatility};
+use datafusion::physical_expr::create_physical_expr;
+use runi_model::sql::SqlError;
+use std::sync::Arc;
+
+/// Functions that accept all values of their other arguments, so that only a constant argument can make them fail in every row.
+const WITH_OPTIONS: [&str; 6] = [
+    "date_bin",
+    "date_part",
+    "digest",
+    "encode",
+    "split_part",
+    "to_char",
+];
+
+/// Adds an error for each largest part that is constant and cannot be computed, and for each invalid option of a function. The types must
+/// already be coerced.
+pub(crate) fn find_failing_constants(
+    expr: &Expr,
+    schema: &DFSchema,
+    text: &SqlText<'_>,
+    options: &Arc<ConfigOptions>,
+    errors: &mut Vec<SqlError>,
+) {
+    let mut constants = Vec::new();
+    if find_constants(expr, &mut constants) {
+        constants = vec![expr];
+    }
+    let mut test = |written: &Expr, computed: &Expr, help: &str| {
+        let Err(error) = compute(computed, options) else {
+            return;
+        };
+        // Some functions cannot be evaluated before the optimizer has replaced them.
+        if matches!(
+            error.find_root(),
+            DataFusionError::Internal(_) | DataFusionError::NotImplemented(_)
+        ) {
+            return;
+        }
+        let range = match written {
+            Expr::ScalarFunction(function) => text.find_word(function.name()),
+            _ => None,
+        };
+        let error = not_allowed(
+            format!(
+                "`{}` fails in every row: {}",
+                display(written),
+                evaluation_message(&error)
+            ),
+            range,
+            help,
+        );
+        if !errors.contains(&error) {
+            errors.push(error);
+        }
+    };
+    for constant in constants
+        .into_iter()
+        .filter(|constant| !is_literal(constant))
+    {
+        test(
+            constant,
+            constant,
+            "replace it by a value that can be computed",
+        );
+    }
+    // The closure never returns an error.
+    let _ = expr.apply(|part| {
+        if let Some(example) = with_example_values(part, schema) {
+            test(part, &example, "change the constant argument");
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+}
+
+/// Replaces the arguments of a function that are not constant. `None` if the function has no options.
+fn with_example_values(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
+    let Expr::ScalarFunction(function) = expr else {
+        return None;
+    };
+    if !WITH_OPTIONS.contains(&function.name()) || function.args.iter().all(is_literal) {
+        return None;
+    }
+    let example = |arg: &Expr| match arg {
+        arg if is_literal(arg) => Some(arg.clone()),
+        arg => Some(Expr::Literal(
+            default_value(&arg.get_type(schema).ok()?).ok()?,
+            None,
+        )),
+    };
+    let args = function
+        .args
+        .iter()
+        .map(example)
+        .collect::<Option<Vec<_>>>()?;
+    Some(Expr::ScalarFunction(ScalarFunction::new_udf(
+        Arc::clone(&function.func),
+        args,
+    )))
+}
+
+/// Whether the expression is constant. If not, adds its largest constant parts that are always evaluated.
+fn find_constants<'a>(expr: &'a Expr, constants: &mut Vec<&'a Expr>) -> bool {
+    let mut is_constant = can_be_constant(expr);
+    let (mut found, mut parts) = (Vec::new(), Vec::new());
+    // The closure never returns an error.
+    let _ = expr.apply_children(|part| {
+        if find_constants(part, &mut found) {
+            parts.push(part);
+        } else {
+            is_constant = false;
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    if !is_constant && !is_lazy(expr) {
+        constants.append(&mut found);
+        constants.append(&mut parts);
+    }
+    is_constant
+}
+
+fn can_be_constant(expr: &Expr) -> bool {
+    match expr {
+        Expr::ScalarFunction(function) => {
+            function.func.signature().volatility == Volatility::Immutable
+        }
+        Expr::Literal(..)
+        | Expr::Cast(_)
+        | Expr::TryCast(_)
+        | Expr::BinaryExpr(_)
+        | Expr::Case(_) => true,
+        Expr::Negative(_)
+        | Expr::Not(_)
+        | Expr::Between(_)
+        | Expr::InList(_)
+        | Expr::Like(_)
+        | Expr::IsNull(_)
+        | Expr::IsNotNull(_) => true,
+        _ => false,
+    }
+}
+
+/// Whether there are rows for which not all parts are evaluated.
+fn is_lazy(expr: &Expr) -> bool {
+    match expr {
+        Expr::Case(_) | Expr::HigherOrderFunction(_) | Expr::Lambda(_) => true,
+        Expr::BinaryExpr(BinaryExpr { op, .. }) => matches!(op, Operator::And | Operator::Or),
+        Expr::ScalarFunction(function) => function.func.short_circuits(),
+        _ => false,
+    }
+}
+
+/// Whether this is a literal, possibly in casts. [`crate::rewrite::literals::find_invalid_casts`] checks these.
+fn is_literal(expr: &Expr) -> bool {
+    match expr {
+        Expr::Literal(..) => true,
+        Expr::Cast(cast) => is_literal(&cast.expr),
+        _ => false,
+    }
+}
+
+fn compute(constant: &Expr, options: &Arc<ConfigOptions>) -> Result<()> {
+    let schema = DFSchema::empty();
+    let constant = check_arithmetic(constant.clone(), &schema)?.data;
+    let mut props = ExecutionProps::new();
+    props.config_options = Some(Arc::clone(options));
+    let one_row = RecordBatchOptions::new().with_row_count(Some(1));
+    let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &one_row)?;
+    create_physical_expr(
+        &constant,
+        &schema,
+        &props,
+        &PhysicalPlanningContext::default(),
+    )?
+    .evaluate(&row)
+    .map(drop)
+}

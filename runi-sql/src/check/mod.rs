@@ -1,0 +1,12 @@
+//! Type checks, with errors at their exact place.
+
+pub(crate) mod assertion;
+mod comparisons;
+mod constants;
+mod diagnose;
+pub(crate) mod display;
+pub(crate) mod expr;
+mod misuse;
+mod one_row;
+pub(crate) mod query;
+pub(crate) mod trial;

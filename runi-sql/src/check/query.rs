@@ -1,0 +1,545 @@
+//! Type checks for `select`s.
+
+use super::constants::find_failing_constants;
+use super::diagnose::diagnose_query;
+use super::expr::unknown_function;
+use super::misuse::{misused_calls, misused_limits};
+use super::trial::try_out;
+use crate::analysis::lineage::Lineage;
+use crate::engine::DataFusionEngine;
+use crate::functions::registry::{Functions, UNNEST};
+use crate::messages::{
+    CORRELATED, KnownNames, LIMIT_NOT_LITERAL, USE_JOIN, clean, convert, duplicate_column,
+    duplicate_columns, needs_place, not_allowed,
+};
+use crate::parser::cast_names::{refuse_equal_names, with_named_casts};
+use crate::parser::corrections::written_name;
+use crate::parser::nesting::refuse_deep_query;
+use crate::parser::outer_columns::with_outer_columns;
+use crate::parser::repeated_names::{remove_repeated_groups, without_number};
+use crate::parser::text::SqlText;
+use crate::planner::{SqlContext, View, optimize, visit_expressions};
+use crate::rewrite::coercion::coerce_plan;
+use crate::rewrite::lifted::lift_subqueries;
+use crate::rewrite::literals::{
+    find_impossible_comparisons, find_invalid_casts, fold_plan_literals, invalid_interval,
+};
+use crate::rewrite::memberships::{left_membership, rewrite_memberships};
+use crate::rewrite::outer_types::with_final_outer_types;
+use crate::rewrite::plan_rule::PlanRule;
+use crate::rewrite::set_operations::number_copies;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{Result, plan_err};
+use datafusion::logical_expr::expr::{InSubquery, SetComparison};
+use datafusion::logical_expr::{Expr, FetchType, LogicalPlan, SkipType};
+use datafusion::optimizer::Analyzer;
+use datafusion::sql::sqlparser::ast::{self, SetExpr, Spanned, TableFactor, Visit, Visitor};
+use datafusion::sql::sqlparser::tokenizer::Span;
+use runi_io::types::from_arrow;
+use runi_model::sql::{
+    Certainty, ImpossibleComparison, Influence, SqlError, SqlErrorKind, TypedColumn, TypedQuery,
+};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+pub(crate) fn type_query(
+    engine: &DataFusionEngine,
+    text: &SqlText<'_>,
+    views: &[View],
+) -> Result<TypedQuery, Vec<SqlError>> {
+    type_plan(engine, text, views).map_err(|errors| locate_type_errors(engine, errors, text, views))
+}
+
+fn type_plan(
+    engine: &DataFusionEngine,
+    text: &SqlText<'_>,
+    views: &[View],
+) -> Result<TypedQuery, Vec<SqlError>> {
+    let plan = plan_query(engine, text, views)?;
+    let names: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
+    let known = KnownNames {
+        columns: &[],
+        views: &names,
+    };
+    let plan = coerce_types(engine, plan).map_err(|error| convert(&error, text, known))?;
+    let impossible_comparisons = check_literals(&plan, text, &engine.options)?;
+    let typed = describe(&plan, text)?;
+    refuse_unplannable(plan, text, known, &engine.functions)?;
+    Ok(TypedQuery {
+        impossible_comparisons,
+        ..typed
+    })
+}
+
+pub(crate) fn coerce_types(engine: &DataFusionEngine, plan: LogicalPlan) -> Result<LogicalPlan> {
+    let mut analyzer = Analyzer::new();
+    analyzer.rules.push(Arc::new(PlanRule {
+        name: "fold_literals",
+        rewrite: fold_plan_literals,
+    }));
+    analyzer.execute_and_check(plan, &engine.options, |_, _| {})
+}
+
+/// The planner stops at the first error about types or subqueries. This function finds all of them, with their positions.
+fn locate_type_errors(
+    engine: &DataFusionEngine,
+    errors: Vec<SqlError>,
+    text: &SqlText<'_>,
+    views: &[View],
+) -> Vec<SqlError> {
+    let Ok(query) = text.parse_query() else {
+        return errors;
+    };
+    // To look for places in a query that is too large would take too long.
+    if !errors.iter().any(needs_place) || refuse_deep_query(&query, text).is_err() {
+        return errors;
+    }
+    let plan = |query: ast::Query| coerce_types(engine, plan_ast(engine, query, views)?);
+    let found = diagnose_query(&query, text, &engine.functions, &plan);
+    if found.is_empty() {
+        return errors;
+    }
+    errors
+        .into_iter()
+        .filter(|error| !needs_place(error))
+        .chain(found)
+        .collect()
+}
+
+/// Rejects literals and other constants that are invalid for every row. Returns literals that a column is compared with but can never contain.
+fn check_literals(
+    plan: &LogicalPlan,
+    text: &SqlText<'_>,
+    options: &Arc<ConfigOptions>,
+) -> Result<Vec<ImpossibleComparison>, Vec<SqlError>> {
+    let (mut errors, mut impossible_comparisons) = (Vec::new(), Vec::new());
+    // The closure never returns an error.
+    let _ = visit_expressions(plan, |expr, schema| {
+        find_invalid_casts(expr, schema, text, &mut errors);
+        find_failing_constants(expr, schema, text, options, &mut errors);
+        find_impossible_comparisons(expr, schema, text, &mut impossible_comparisons);
+        Ok(())
+    });
+    if errors.is_empty() {
+        Ok(impossible_comparisons)
+    } else {
+        Err(errors)
+    }
+}
+
+/// Rejects queries without type errors that would fail in every run: because of an invalid literal, such as a pattern or a date, because of
+/// a correlated subquery that cannot be rewritten as a join, or because DataFusion does not support a part of it.
+pub(crate) fn refuse_unplannable(
+    plan: LogicalPlan,
+    text: &SqlText<'_>,
+    known: KnownNames<'_>,
+    functions: &Functions,
+) -> Result<(), Vec<SqlError>> {
+    let analyzed = rewrite_memberships(plan).map_err(|error| convert(&error, text, known))?;
+    let plan =
+        optimize(analyzed.clone(), functions).map_err(|error| convert(&error, text, known))?;
+    if let Some(column) =
+        selected_outer_column(&analyzed).map_err(|error| convert(&error, text, known))?
+    {
+        let message = format!(
+            "`{column}` is a column of the outer query, because the tables of the subquery have none with this name"
+        );
+        return Err(vec![not_allowed(
+            message,
+            text.find_word(&column),
+            "select a column of the subquery's own tables",
+        )]);
+    }
+    let (mut has_outer_column, mut membership) = (false, None);
+    let walked = plan.apply_with_subqueries(|plan| {
+        if let LogicalPlan::Limit(limit) = plan
+            && (matches!(limit.get_fetch_type()?, FetchType::UnsupportedExpr)
+                || matches!(limit.get_skip_type()?, SkipType::UnsupportedExpr))
+        {
+            return plan_err!("{LIMIT_NOT_LITERAL}");
+        }
+        plan.apply_expressions(|expr| {
+            has_outer_column |=
+                expr.exists(|expr| Ok(matches!(expr, Expr::OuterReferenceColumn(..))))?;
+            expr.apply(|expr| {
+                membership = membership.or_else(|| left_membership(expr, plan));
+                Ok(TreeNodeRecursion::Continue)
+            })?;
+            Ok(TreeNodeRecursion::Continue)
+        })
+    });
+    walked.map_err(|error| convert(&error, text, known))?;
+    if has_outer_column && membership.is_none() {
+        let unnest = text.find_word(UNNEST);
+        let (message, help) = match unnest {
+            Some(_) => (
+                "`unnest` in `from` accepts only a literal list, not a column",
+                "write `unnest(list)` among the selected columns, where it makes one row for each item",
+            ),
+            None => (CORRELATED, USE_JOIN),
+        };
+        return Err(vec![not_allowed(message, unnest, help)]);
+    }
+    if let Some((message, help)) = membership {
+        return Err(vec![not_allowed(message, None, help)]);
+    }
+    try_out(&analyzed).map_err(|error| convert(&error, text, known))
+}
+
+/// The column in `x in (select column from …)` if it belongs to the outer query. This is nearly always a mistake.
+fn selected_outer_column(plan: &LogicalPlan) -> Result<Option<String>> {
+    let mut found = None;
+    plan.apply_with_subqueries(|plan| {
+        plan.apply_expressions(|expr| {
+            expr.apply(|expr| {
+                if let Expr::InSubquery(InSubquery { subquery, .. })
+                | Expr::SetComparison(SetComparison { subquery, .. }) = expr
+                    && let LogicalPlan::Projection(projection) = &*subquery.subquery
+                    && let [Expr::OuterReferenceColumn(_, column)] = projection.expr.as_slice()
+                {
+                    found = Some(column.name.clone());
+                }
+                Ok(TreeNodeRecursion::Continue)
+            })
+        })
+    })?;
+    Ok(found)
+}
+
+/// Plans a `select`, without type coercion.
+pub(crate) fn plan_query(
+    engine: &DataFusionEngine,
+    text: &SqlText<'_>,
+    views: &[View],
+) -> Result<LogicalPlan, Vec<SqlError>> {
+    let query = text.parse_query()?;
+    refuse_deep_query(&query, text)?;
+    let mut rules = QueryRules {
+        text,
+        functions: &engine.functions,
+        errors: Vec::new(),
+    };
+    let _ = query.visit(&mut rules);
+    rules.errors.extend(repeated_names(&query, text));
+    if !rules.errors.is_empty() {
+        return Err(rules.errors);
+    }
+    let names: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
+    let plan = plan_ast(engine, query, views).map_err(|error| {
+        convert(
+            &error,
+            text,
+            KnownNames {
+                columns: &[],
+                views: &names,
+            },
+        )
+    })?;
+    let mut seen = BTreeSet::new();
+    let names = plan
+        .schema()
+        .fields()
+        .iter()
+        .map(|field| without_number(field.name()));
+    let repeated: BTreeSet<&str> = names.filter(|name| !seen.insert(*name)).collect();
+    let repeated: Vec<&str> = repeated.into_iter().collect();
+    if repeated.is_empty() {
+        Ok(plan)
+    } else {
+        Err(vec![duplicate_columns(&repeated, text)])
+    }
+}
+
+fn plan_ast(engine: &DataFusionEngine, query: ast::Query, views: &[View]) -> Result<LogicalPlan> {
+    let plan = |query| {
+        let statement = ast::Statement::Query(Box::new(query));
+        let plan = remove_repeated_groups(
+            SqlContext::new(engine, views)
+                .planner()
+                .sql_statement_to_plan(statement)?,
+        )?;
+        refuse_equal_names(&plan)?;
+        with_final_outer_types(coerce_plan(lift_subqueries(number_copies(plan)?)?)?)
+    };
+    plan(query.clone()).or_else(|error| {
+        let outer = with_outer_columns(&query);
+        let others = [
+            with_named_casts(&query),
+            outer.as_ref().and_then(with_named_casts),
+            outer,
+        ];
+        others
+            .into_iter()
+            .flatten()
+            .find_map(|query| plan(query).ok())
+            .ok_or(error)
+    })
+}
+
+/// Finds duplicate names of output columns. DataFusion would call some of them ambiguous.
+fn repeated_names(query: &ast::Query, text: &SqlText<'_>) -> Vec<SqlError> {
+    let SetExpr::Select(select) = query.body.as_ref() else {
+        return Vec::new();
+    };
+    let mut seen = BTreeSet::new();
+    let names = select.projection.iter().filter_map(written_name);
+    names
+        .filter(|name| !seen.insert(name.value.clone()))
+        .map(|name| SqlError {
+            range: text.known_range(name.span),
+            ..duplicate_column(&name.value, text)
+        })
+        .collect()
+}
+
+fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<SqlError>> {
+    let mut lineage = Lineage::default();
+    let traced = lineage.trace_plan(plan);
+    let mut columns = Vec::new();
+    let mut errors = Vec::new();
+    for (field, column) in plan.schema().fields().iter().zip(traced) {
+        let Some(ty) = from_arrow(field.data_type()) else {
+            let message = format!(
+                "the column `{}` has the unsupported type {}",
+                field.name(),
+                clean(&field.data_type().to_string())
+            );
+            errors.push(SqlError {
+                kind: SqlErrorKind::Type,
+                message,
+                range: text.find_word(field.name()),
+                help: None,
+            });
+            continue;
+        };
+        columns.push(TypedColumn {
+            name: field.name().clone(),
+            ty,
+            nullable: column.nullable,
+            equals: column
+                .equals
+                .into_iter()
+                .filter(|(_, how)| how.influence != Influence::Count)
+                .map(|(equal, _)| equal)
+                .collect(),
+            from: column.from.into_iter().collect(),
+            // If it is unknown which columns determine the rows, every output column may depend on unknown columns.
+            certainty: column
+                .opaque
+                .or_else(|| lineage.opaque_rows.clone())
+                .map_or(Certainty::Exact, Certainty::Opaque),
+        });
+    }
+    if !errors.is_empty() {
+        return Err(errors);
+    }
+    Ok(TypedQuery {
+        columns,
+        row_influences: lineage.row_influences.into_iter().collect(),
+        views: lineage.views.into_iter().collect(),
+        fallible: lineage.properties.fallible,
+        volatile: lineage.properties.volatile,
+        reads_clock: lineage.properties.reads_clock,
+        impossible_comparisons: Vec::new(),
+    })
+}
+
+/// Finds everything that is not allowed in a `select`. It runs before planning, while all positions are known.
+struct QueryRules<'a> {
+    text: &'a SqlText<'a>,
+    functions: &'a Functions,
+    errors: Vec<SqlError>,
+}
+
+impl Visitor for QueryRules<'_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<()> {
+        let body = match query.body.as_ref() {
+            SetExpr::Insert(_) => "insert",
+            SetExpr::Update(_) => "update",
+            SetExpr::Delete(_) => "delete",
+            SetExpr::Merge(_) => "merge",
+            _ => {
+                self.refuse_ignored_in_query(query);
+                self.errors.extend(misused_limits(query, self.text));
+                return ControlFlow::Continue(());
+            }
+        };
+        let message = format!("`{body}` is not allowed in a `select`");
+        let range = self.text.known_range(query.span());
+        self.errors.push(not_allowed(
+            message,
+            range,
+            "filter rows with `where`, and write them with a `@sink`",
+        ));
+        ControlFlow::Break(())
+    }
+
+    fn pre_visit_select(&mut self, select: &ast::Select) -> ControlFlow<()> {
+        if let Some(into) = &select.into {
+            let range = self.text.known_range(into.span());
+            self.errors.push(not_allowed(
+                "`select into` is not supported",
+                range,
+                "add a `@sink` to write rows",
+            ));
+        }
+        self.refuse_ignored_in_select(select);
+        for ast::NamedWindowDefinition(_, window) in &select.named_window {
+            if let ast::NamedWindowExpr::WindowSpec(window) = window {
+                self.refuse_extended_window(window);
+            }
+        }
+        self.errors
+            .extend(misused_calls(select, self.text, self.functions));
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        let allowed = match factor {
+            TableFactor::Table { args, .. } => args.is_none(),
+            TableFactor::Derived { .. }
+            | TableFactor::NestedJoin { .. }
+            | TableFactor::UNNEST { .. } => true,
+            _ => false,
+        };
+        if !allowed {
+            let help = "select from sources, steps, subqueries, joins or `unnest`";
+            self.errors.push(not_allowed(
+                "unsupported item in `from`",
+                self.text.known_range(factor.span()),
+                help,
+            ));
+        }
+        self.refuse_ignored_in_table(factor);
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<()> {
+        if let ast::Expr::Function(function) = expr {
+            let name = function.name.to_string().to_lowercase();
+            if name != UNNEST && !self.functions.contains(&name) {
+                self.errors
+                    .push(unknown_function(function, self.text, self.functions, false));
+            }
+            if let Some(ast::WindowType::WindowSpec(window)) = &function.over {
+                self.refuse_extended_window(window);
+            }
+            if function.over.is_some() && has_order(&function.args) {
+                let range = self.text.known_range(function.name.span());
+                self.errors.push(not_allowed(
+                    format!(
+                        "`{name}` cannot have `order by` in its parentheses together with `over`"
+                    ),
+                    range,
+                    "write the order into the window: `over (order by …)`",
+                ));
+            }
+        }
+        self.errors.extend(invalid_interval(expr, self.text));
+        ControlFlow::Continue(())
+    }
+}
+
+fn has_order(args: &ast::FunctionArguments) -> bool {
+    let ast::FunctionArguments::List(list) = args else {
+        return false;
+    };
+    list.clauses
+        .iter()
+        .any(|clause| matches!(clause, ast::FunctionArgumentClause::OrderBy(_)))
+}
+
+impl QueryRules<'_> {
+    /// Rejects the first clause that is present.
+    fn refuse(&mut self, clauses: &[(bool, &str)], span: impl FnOnce() -> Span) {
+        let Some((_, clause)) = clauses.iter().find(|(is_present, _)| *is_present) else {
+            return;
+        };
+        let range = self
+            .text
+            .find_word(clause.split(' ').next().unwrap_or(clause))
+            .or_else(|| self.text.known_range(span()));
+        let help = match *clause {
+            "top" | "fetch" => "write `limit n` at the end of the `select`",
+            _ => "rewrite the query without it",
+        };
+        self.errors.push(not_allowed(
+            format!("`{clause}` is not supported"),
+            range,
+            help,
+        ));
+    }
+
+    // The parser accepts the following clauses, but the planner ignores them, so the result would be wrong.
+
+    fn refuse_ignored_in_query(&mut self, query: &ast::Query) {
+        let clauses = [
+            (!query.locks.is_empty() || query.for_clause.is_some(), "for"),
+            (query.settings.is_some(), "settings"),
+            (query.format_clause.is_some(), "format"),
+            (query.fetch.is_some(), "fetch"),
+        ];
+        self.refuse(&clauses, || query.span());
+    }
+
+    /// In `over (w order by id)`, the planner would ignore `w`.
+    fn refuse_extended_window(&mut self, window: &ast::WindowSpec) {
+        if let Some(name) = &window.window_name {
+            let message = format!("a window cannot extend the window `{}`", name.value);
+            let help = format!(
+                "repeat the `partition by` and `order by` of `{}`",
+                name.value
+            );
+            self.errors
+                .push(not_allowed(message, self.text.known_range(name.span), help));
+        }
+    }
+
+    fn refuse_ignored_in_select(&mut self, select: &ast::Select) {
+        let clauses = [
+            (select.top.is_some(), "top"),
+            (select.prewhere.is_some(), "prewhere"),
+            (!select.lateral_views.is_empty(), "lateral view"),
+            (!select.connect_by.is_empty(), "connect by"),
+            (!select.cluster_by.is_empty(), "cluster by"),
+            (!select.distribute_by.is_empty(), "distribute by"),
+            (!select.sort_by.is_empty(), "sort by"),
+            (select.value_table_mode.is_some(), "as struct"),
+        ];
+        self.refuse(&clauses, || select.span());
+    }
+
+    fn refuse_ignored_in_table(&mut self, factor: &TableFactor) {
+        match factor {
+            TableFactor::Table {
+                sample,
+                with_hints,
+                version,
+                with_ordinality,
+                partitions,
+                index_hints,
+                json_path,
+                ..
+            } => {
+                let clauses = [
+                    (sample.is_some(), "tablesample"),
+                    (!with_hints.is_empty(), "with"),
+                    (version.is_some(), "version"),
+                    (*with_ordinality, "with ordinality"),
+                    (!partitions.is_empty(), "partition"),
+                    (!index_hints.is_empty(), "index"),
+                    (json_path.is_some(), "json path"),
+                ];
+                self.refuse(&clauses, || factor.span());
+            }
+            TableFactor::Derived { sample, .. } => {
+                self.refuse(&[(sample.is_some(), "tablesample")], || factor.span())
+            }
+            _ => {}
+        }
+    }
+}

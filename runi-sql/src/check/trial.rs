@@ -1,0 +1,283 @@
+//! Finds `select`s that have no type errors but cannot run, by running them on one row.
+//!
+//! DataFusion rejects some of them only when it creates the operators, or when the first row arrives. Most `select`s use only parts that
+//! always run. They need no trial, so a check stays fast.
+
+use crate::analysis::lineage::Lineage;
+use crate::execution::evaluate::RunClock;
+use crate::execution::session::{QuerySession, SessionOptions};
+use arrow::array::{ArrayRef, AsArray, MapArray, RecordBatch, StructArray, new_empty_array};
+use arrow::buffer::OffsetBuffer;
+use arrow::datatypes::DataType;
+use arrow::error::ArrowError;
+use datafusion::catalog::TableProvider;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, not_impl_err};
+use datafusion::datasource::{MemTable, provider_as_source};
+use datafusion::logical_expr::expr::{AggregateFunctionParams, WindowFunctionParams};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{
+    Aggregate, Distinct, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, TableScan,
+    WindowFrameBound, WindowFunctionDefinition,
+};
+use datafusion::physical_plan::collect;
+use std::sync::{Arc, LazyLock};
+
+/// Aggregates that accept all values of the types in their signature.
+const AGGREGATES: [&str; 5] = ["count", "sum", "min", "max", "avg"];
+
+const WINDOW_FUNCTIONS: [&str; 3] = ["row_number", "rank", "dense_rank"];
+
+/// The memory of a trial in bytes.
+const MEMORY: usize = 64 << 20;
+
+/// The name of the thread for trials. If it panics, the `select` is refused, so nobody needs to see the panic.
+pub const TRIAL: &str = "trial";
+
+/// Returns an error if a `select` can never run. The plan must already be analyzed.
+pub(crate) fn try_out(plan: &LogicalPlan) -> Result<()> {
+    if always_runs(plan)? {
+        return Ok(());
+    }
+    try_with(plan, true)?;
+    // Nulls have no partner, so nothing behind a join has seen a row yet.
+    if plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Join(_))))? {
+        try_with(plan, false)
+    } else {
+        Ok(())
+    }
+}
+
+/// Runs the plan on a row that has null in all columns that allow it, or in none.
+fn try_with(plan: &LogicalPlan, nulls: bool) -> Result<()> {
+    let plan = on_one_row(plan.clone(), nulls)?;
+    // A thread of its own, because the caller may already be inside of an asynchronous runtime, which cannot start another one.
+    let trial = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new()
+            .name(TRIAL.to_owned())
+            .stack_size(16 << 20)
+            .spawn_scoped(scope, || run(&plan));
+        thread.map(std::thread::ScopedJoinHandle::join)
+    });
+    match trial {
+        Ok(Ok(Err(error)))
+            if is_permanent(&error) || !depends_on_more(&error) && !can_fail(&plan) =>
+        {
+            Err(error)
+        }
+        Ok(Err(_)) => not_impl_err!("the engine fails at this `select`"),
+        // Other errors depend on the values.
+        Ok(Ok(_)) | Err(_) => Ok(()),
+    }
+}
+
+fn run(plan: &LogicalPlan) -> Result<()> {
+    static SESSION: LazyLock<Option<QuerySession>> = LazyLock::new(|| {
+        QuerySession::new(
+            RunClock::now(),
+            &SessionOptions {
+                target_partitions: 1,
+                memory_limit: Some(MEMORY),
+                ..SessionOptions::default()
+            },
+        )
+        .ok()
+    });
+    let Some(session) = SESSION.as_ref() else {
+        return Ok(());
+    };
+    let plan = session.create_operators(plan)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(collect(plan, session.context())).map(drop)
+}
+
+fn is_permanent(error: &DataFusionError) -> bool {
+    use DataFusionError::{Internal, NotImplemented, Plan, SchemaError};
+    matches!(
+        error.find_root(),
+        Internal(_) | NotImplemented(_) | Plan(_) | SchemaError(..)
+    )
+}
+
+/// Whether an error depends on the number of rows, such as a sum that is too large, or on the machine, such as a full disk.
+fn depends_on_more(error: &DataFusionError) -> bool {
+    use DataFusionError::{External, IoError, ResourcesExhausted};
+    match error.find_root() {
+        DataFusionError::ArrowError(error, _) => matches!(
+            **error,
+            ArrowError::ArithmeticOverflow(_) | ArrowError::IoError(..)
+        ),
+        error => matches!(error, ResourcesExhausted(_) | External(_) | IoError(_)),
+    }
+}
+
+/// Whether the plan has expressions that can fail for some values. An error of the trial then says nothing about other rows.
+fn can_fail(plan: &LogicalPlan) -> bool {
+    let mut lineage = Lineage::default();
+    lineage.trace_plan(plan);
+    lineage.properties.fallible.is_some()
+}
+
+/// Lets the plan read one row from each view. It has default values, or `nulls` where a column allows them. Conditions would remove this row, and
+/// those without subqueries always run, so they are left out. A list has few items, because whoever checks a workspace may not know its
+/// authors, and `unnest(range(…))` can return any number of rows.
+fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
+    let plan = plan.transform_up_with_subqueries(|plan| {
+        if matches!(plan, LogicalPlan::Unnest(_)) {
+            return Ok(Transformed::yes(
+                LogicalPlanBuilder::from(plan).limit(0, Some(2))?.build()?,
+            ));
+        }
+        if let LogicalPlan::Filter(filter) = &plan
+            && !filter
+                .predicate
+                .exists(|expr| Ok(!is_simple_expr(expr, filter.input.schema())))?
+        {
+            return Ok(Transformed::yes(filter.input.as_ref().clone()));
+        }
+        let LogicalPlan::TableScan(scan) = plan else {
+            return Ok(Transformed::no(plan));
+        };
+        let schema = scan.source.schema();
+        let values = schema.fields().iter().map(|field| {
+            let ty = field.data_type();
+            let value = if nulls && field.is_nullable() {
+                ScalarValue::try_new_null(ty)?
+            } else {
+                default_value(ty)?
+            };
+            value.to_array()
+        });
+        let row = RecordBatch::try_new(
+            Arc::clone(&schema),
+            values.collect::<Result<Vec<ArrayRef>>>()?,
+        )?;
+        let table: Arc<dyn TableProvider> = Arc::new(MemTable::try_new(schema, vec![vec![row]])?);
+        Ok(Transformed::yes(LogicalPlan::TableScan(TableScan {
+            source: provider_as_source(table),
+            ..scan
+        })))
+    })?;
+    Ok(plan.data)
+}
+
+/// Like [`ScalarValue::new_default`], which panics for maps.
+pub(super) fn default_value(ty: &DataType) -> Result<ScalarValue> {
+    match ty {
+        DataType::Map(entries, is_sorted) => {
+            let none = new_empty_array(entries.data_type()).as_struct().clone();
+            let map = MapArray::try_new(
+                Arc::clone(entries),
+                OffsetBuffer::from_lengths([0]),
+                none,
+                None,
+                *is_sorted,
+            )?;
+            Ok(ScalarValue::Map(Arc::new(map)))
+        }
+        DataType::Struct(fields) if !fields.is_empty() => {
+            let parts = fields
+                .iter()
+                .map(|field| default_value(field.data_type())?.to_array())
+                .collect::<Result<_>>()?;
+            Ok(ScalarValue::Struct(Arc::new(StructArray::try_new(
+                fields.clone(),
+                parts,
+                None,
+            )?)))
+        }
+        ty => ScalarValue::new_default(ty),
+    }
+}
+
+/// Whether a plan consists only of parts that always run if their types are correct.
+fn always_runs(plan: &LogicalPlan) -> Result<bool> {
+    let mut always = true;
+    plan.apply(|plan| {
+        let is_simple = match plan {
+            LogicalPlan::TableScan(_)
+            | LogicalPlan::SubqueryAlias(_)
+            | LogicalPlan::Projection(_)
+            | LogicalPlan::Filter(_)
+            | LogicalPlan::Sort(_)
+            | LogicalPlan::Limit(_)
+            | LogicalPlan::Union(_)
+            | LogicalPlan::Window(_)
+            | LogicalPlan::EmptyRelation(_)
+            | LogicalPlan::Distinct(Distinct::All(_)) => true,
+            LogicalPlan::Join(Join { on, filter, .. }) => !on.is_empty() || filter.is_none(),
+            LogicalPlan::Aggregate(Aggregate { group_expr, .. }) => !group_expr
+                .iter()
+                .any(|expr| matches!(expr, Expr::GroupingSet(_))),
+            _ => false,
+        };
+        always &= is_simple;
+        let schema = merge_schema(&plan.inputs());
+        plan.apply_expressions(|expr| {
+            always &= !expr.exists(|expr| Ok(!is_simple_expr(expr, &schema)))?;
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        Ok(if always {
+            TreeNodeRecursion::Continue
+        } else {
+            TreeNodeRecursion::Stop
+        })
+    })?;
+    Ok(always)
+}
+
+fn is_simple_expr(expr: &Expr, schema: &DFSchema) -> bool {
+    // `max` and `min` cannot compare maps.
+    let has_items = |args: &[Expr]| {
+        args.iter()
+            .any(|arg| arg.get_type(schema).is_ok_and(|ty| ty.is_nested()))
+    };
+    match expr {
+        Expr::Exists(_)
+        | Expr::InSubquery(_)
+        | Expr::SetComparison(_)
+        | Expr::ScalarSubquery(_)
+        | Expr::OuterReferenceColumn(..) => false,
+        Expr::HigherOrderFunction(_) | Expr::Unnest(_) => false,
+        Expr::AggregateFunction(function) => {
+            let AggregateFunctionParams {
+                args,
+                distinct,
+                order_by,
+                null_treatment,
+                ..
+            } = &function.params;
+            let is_plain = args.len() <= 1
+                && !has_items(args)
+                && !distinct
+                && order_by.is_empty()
+                && null_treatment.is_none();
+            is_plain && AGGREGATES.contains(&function.func.name())
+        }
+        Expr::WindowFunction(function) => {
+            let WindowFunctionParams {
+                args,
+                window_frame,
+                distinct,
+                null_treatment,
+                ..
+            } = &function.params;
+            let is_plain = matches!(&window_frame.start_bound, WindowFrameBound::Preceding(start) if start.is_null())
+                && !distinct
+                && !has_items(args)
+                && null_treatment.is_none();
+            is_plain
+                && match &function.fun {
+                    WindowFunctionDefinition::AggregateUDF(function) => {
+                        AGGREGATES.contains(&function.name())
+                    }
+                    WindowFunctionDefinition::WindowUDF(function) => {
+                        WINDOW_FUNCTIONS.contains(&function.name())
+                    }
+                }
+        }
+        _ => true,
+    }
+}

@@ -1,0 +1,397 @@
+//! Implements [`SqlEngine`] with DataFusion.
+//!
+//! There are no catalogs: SQL can only use the supported functions and the given schemas. Results are cached, because a check asks for the
+//! same SQL at every use of a reusable step.
+
+use crate::analysis::canonical::{canonical_expr, canonical_query, canonical_rows};
+use crate::check::assertion::type_assertion;
+use crate::check::expr::{RowInput, type_expr};
+use crate::check::query::{plan_query, type_query};
+use crate::error::QueryError;
+use crate::execution::evaluate::{self, CompiledExpr, Evaluation};
+use crate::functions::registry::Functions;
+use crate::messages::cannot_plan;
+use crate::parser::nesting::with_stack;
+use crate::parser::text::SqlText;
+use crate::planner::View;
+use crate::rewrite::small_groups::{leave_out, members};
+use arrow::datatypes::{DataType as ArrowType, SchemaRef};
+use datafusion::common::config::ConfigOptions;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::logical_expr::logical_plan::builder::LogicalTableSource;
+use runi_io::types;
+use runi_model::ir::{MinGroup, PluginFunction, QueryNode, WindowKind};
+use runi_model::schema::{Column, Schema};
+use runi_model::sql::{
+    Bindings, Canonical, ColumnRef, Flow, MinGroupError, QueryFlow, SqlEngine, SqlError,
+    SqlErrorKind, TypedExpr, TypedQuery, Unbounded, future_columns,
+};
+use runi_model::types::DataType;
+use rustc_hash::FxHashMap;
+use std::collections::BTreeMap;
+use std::hash::Hash;
+use std::sync::{Arc, LazyLock, PoisonError, RwLock};
+
+/// A cache with this number of entries is cleared.
+const CACHE_MAX: usize = 65_536;
+
+/// A cache that all threads share.
+type Cache<K, V> = RwLock<FxHashMap<K, V>>;
+
+/// The id of the input schema, the SQL, and its parameters.
+type ExprKey = (u64, String, Bindings);
+
+/// The names and schema ids of the views, the SQL, and its parameters.
+type QueryKey = (Vec<(String, u64)>, String, Bindings);
+
+/// Checks, compiles and evaluates SQL for the compiler and the runner.
+#[derive(Debug, Default)]
+pub struct DataFusionEngine {
+    pub functions: Functions,
+    pub(crate) options: Arc<ConfigOptions>,
+    inputs: Cache<Schema, Result<Arc<RowInput>, Vec<SqlError>>>,
+    exprs: Cache<ExprKey, Result<TypedExpr, Vec<SqlError>>>,
+    queries: Cache<QueryKey, Result<TypedQuery, Vec<SqlError>>>,
+    /// The engines that also have these functions of plugins.
+    extended: Cache<Vec<PluginFunction>, Result<Arc<DataFusionEngine>, Vec<SqlError>>>,
+}
+
+impl DataFusionEngine {
+    /// The engine of this process. It is created at the first call.
+    #[must_use]
+    pub fn shared() -> &'static Arc<Self> {
+        static SHARED: LazyLock<Arc<DataFusionEngine>> = LazyLock::new(Arc::default);
+        &SHARED
+    }
+
+    /// The names of the functions that SQL can call, sorted, each with an example of a call if it has one.
+    #[must_use]
+    pub fn function_usages(&self) -> BTreeMap<String, Option<String>> {
+        let Functions {
+            scalar,
+            higher_order,
+            aggregate,
+            window,
+            ..
+        } = &self.functions;
+        let names = scalar
+            .keys()
+            .chain(higher_order.keys())
+            .chain(aggregate.keys())
+            .chain(window.keys());
+        names
+            .map(|name| (name.clone(), self.functions.usage(name)))
+            .collect()
+    }
+
+    /// Calls `work` with the tokens of the SQL, and with an engine that knows the functions of plugins among its bindings.
+    pub(crate) fn with_text<T>(
+        &self,
+        sql: &str,
+        bindings: &Bindings,
+        work: impl FnOnce(&Self, &SqlText<'_>) -> Result<T, Vec<SqlError>>,
+    ) -> Result<T, Vec<SqlError>> {
+        let text = SqlText::new(sql, bindings)?;
+        let added: Vec<PluginFunction> = bindings
+            .iter()
+            .filter_map(|(_, binding)| binding.function().cloned())
+            .collect();
+        if added.is_empty() {
+            return with_stack(|| work(self, &text));
+        }
+        let engine = cached(&self.extended, &added, || self.extend(&added))?;
+        with_stack(|| work(&engine, &text))
+    }
+
+    fn extend(&self, added: &[PluginFunction]) -> Result<Arc<Self>, Vec<SqlError>> {
+        let mut functions = self.functions.clone();
+        if let Some(PluginFunction { plugin, name, .. }) =
+            added.iter().find(|function| !functions.add(function))
+        {
+            let message = format!(
+                "`{name}` of the plugin `{}` has the name of another function",
+                plugin.name
+            );
+            let help = Some("rename it in the plugin and in its `Plugin.toml`".to_owned());
+            return Err(vec![SqlError {
+                kind: SqlErrorKind::Other,
+                message,
+                range: None,
+                help,
+            }]);
+        }
+        let (inputs, exprs, queries, extended) = Default::default();
+        Ok(Arc::new(Self {
+            functions,
+            options: Arc::clone(&self.options),
+            inputs,
+            exprs,
+            queries,
+            extended,
+        }))
+    }
+
+    /// Compiles an expression for batches of `schema`, for one run.
+    ///
+    /// # Errors
+    /// When the SQL is invalid for this schema.
+    pub fn compile(
+        &self,
+        sql: &str,
+        schema: &SchemaRef,
+        bindings: &Bindings,
+        evaluation: impl Into<Evaluation>,
+    ) -> Result<CompiledExpr, QueryError> {
+        self.compile_as(sql, schema, bindings, &evaluation.into(), None)
+    }
+
+    /// Like [`DataFusionEngine::compile`], but casts the values to `wanted`.
+    pub fn compile_as(
+        &self,
+        sql: &str,
+        schema: &SchemaRef,
+        bindings: &Bindings,
+        evaluation: &Evaluation,
+        wanted: Option<&ArrowType>,
+    ) -> Result<CompiledExpr, QueryError> {
+        self.with_text(sql, bindings, |engine, text| {
+            Ok(evaluate::compile(
+                engine,
+                sql,
+                text.parse_expr()?,
+                schema,
+                evaluation,
+                wanted,
+            ))
+        })
+        .map_err(|errors| cannot_plan(sql, &errors))?
+    }
+
+    fn input(&self, schema: &Schema) -> Result<Arc<RowInput>, Vec<SqlError>> {
+        cached(&self.inputs, schema, || RowInput::new(schema).map(Arc::new))
+    }
+
+    /// The input for normal forms, in which every column is nullable.
+    fn nullable_input(&self, schema: &Schema) -> Option<Arc<RowInput>> {
+        let columns = schema.columns.iter().map(|column| Column {
+            nullable: true,
+            ..column.clone()
+        });
+        self.input(&Schema {
+            columns: columns.collect(),
+        })
+        .ok()
+    }
+
+    pub fn plan(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Result<LogicalPlan, Vec<SqlError>> {
+        let inputs = views
+            .iter()
+            .map(|(_, schema)| self.input(schema))
+            .collect::<Result<Vec<_>, _>>()?;
+        let views: Vec<View> = views
+            .iter()
+            .zip(&inputs)
+            .map(|((name, _), input)| view(name, input))
+            .collect();
+        self.with_text(sql, bindings, |engine, text| {
+            plan_query(engine, text, &views)
+        })
+    }
+
+    /// The views for normal forms; `None` if the engine does not know the type of a column.
+    fn nullable_views(&self, views: &[(String, Schema)]) -> Option<Vec<View>> {
+        let input = |schema| {
+            self.nullable_input(schema)
+                .filter(|input| input.untyped.is_empty())
+        };
+        views
+            .iter()
+            .map(|(name, schema)| Some(view(name, &*input(schema)?)))
+            .collect()
+    }
+}
+
+fn view(name: &str, input: &RowInput) -> View {
+    (
+        name.to_owned(),
+        Arc::new(LogicalTableSource::new(Arc::clone(input.schema.inner()))),
+    )
+}
+
+impl SqlEngine for DataFusionEngine {
+    fn version(&self) -> String {
+        format!(
+            "datafusion {} runi {}",
+            datafusion::DATAFUSION_VERSION,
+            env!("CARGO_PKG_VERSION")
+        )
+    }
+
+    fn expr(
+        &self,
+        sql: &str,
+        input: &Schema,
+        bindings: &Bindings,
+    ) -> Result<TypedExpr, Vec<SqlError>> {
+        let input = self.input(input)?;
+        let key = (input.id, sql.to_owned(), bindings.clone());
+        cached(&self.exprs, &key, || {
+            self.with_text(sql, bindings, |engine, text| {
+                type_expr(engine, text, &input)
+            })
+        })
+    }
+
+    fn query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Result<TypedQuery, Vec<SqlError>> {
+        let mut ids = Vec::with_capacity(views.len());
+        let mut inputs = Vec::with_capacity(views.len());
+        for (name, schema) in views {
+            let input = self.input(schema)?;
+            ids.push((name.clone(), input.id));
+            inputs.push(input);
+        }
+        cached(
+            &self.queries,
+            &(ids, sql.to_owned(), bindings.clone()),
+            || {
+                let views: Vec<View> = views
+                    .iter()
+                    .zip(&inputs)
+                    .map(|((name, _), input)| view(name, input))
+                    .collect();
+                self.with_text(sql, bindings, |engine, text| {
+                    type_query(engine, text, &views)
+                })
+            },
+        )
+    }
+
+    fn check_min_group(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+        floor: &MinGroup,
+    ) -> Result<Vec<ColumnRef>, MinGroupError> {
+        // Other errors of the `select` are reported elsewhere.
+        let Ok(plan) = self.plan(sql, views, bindings) else {
+            return Ok(Vec::new());
+        };
+        let members = with_stack(|| members(&plan, floor));
+        leave_out(plan, floor, &Arc::default())
+            .map(|_| members)
+            .map_err(|error| MinGroupError {
+                reason: error
+                    .strip_backtrace()
+                    .trim_start_matches("Error during planning: ")
+                    .to_owned(),
+            })
+    }
+
+    fn flow(
+        &self,
+        query: &QueryNode,
+        views: &[(String, Schema, Flow)],
+        window: Option<&WindowKind>,
+    ) -> Result<QueryFlow, Unbounded> {
+        with_stack(|| crate::analysis::flow::flow(query, views, window))
+    }
+
+    fn assertion(
+        &self,
+        sql: &str,
+        sources: &[String],
+        steps: &[String],
+    ) -> Result<(), Vec<SqlError>> {
+        with_stack(|| type_assertion(self, sql, sources, steps))
+    }
+
+    fn canonical_expr_as(
+        &self,
+        sql: &str,
+        input: &Schema,
+        called: &BTreeMap<String, String>,
+        bindings: &Bindings,
+    ) -> Option<Canonical> {
+        let input = self.nullable_input(input)?;
+        self.with_text(sql, bindings, |engine, text| {
+            Ok(if input.reads_untyped(text) {
+                None
+            } else {
+                canonical_expr(engine, text, &input.schema, called)
+            })
+        })
+        .ok()?
+    }
+
+    fn canonical_query(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Option<Canonical> {
+        let open = views.iter().map(|(name, schema)| {
+            // Because of this additional column, the normal form of `*` differs from that of a list of all current columns.
+            let mut open = schema.clone();
+            open.columns.push(Column {
+                name: future_columns(name),
+                ty: DataType::String,
+                nullable: true,
+            });
+            (name.clone(), open)
+        });
+        let sources = self.nullable_views(&open.collect::<Vec<_>>())?;
+        self.with_text(sql, bindings, |engine, text| {
+            Ok(canonical_query(engine, text, &sources))
+        })
+        .ok()?
+    }
+
+    fn canonical_rows(
+        &self,
+        sql: &str,
+        views: &[(String, Schema)],
+        bindings: &Bindings,
+    ) -> Option<String> {
+        let sources = self.nullable_views(views)?;
+        self.with_text(sql, bindings, |engine, text| {
+            Ok(canonical_rows(engine, text, &sources))
+        })
+        .ok()?
+    }
+
+    fn widens(&self, from: &DataType, to: &DataType) -> bool {
+        types::widens(from, to)
+    }
+}
+
+fn cached<K: Eq + Hash + Clone, V: Clone>(
+    cache: &Cache<K, V>,
+    key: &K,
+    compute: impl FnOnce() -> V,
+) -> V {
+    if let Some(value) = cache
+        .read()
+        .unwrap_or_else(PoisonError::into_inner)
+        .get(key)
+    {
+        return value.clone();
+    }
+    let value = compute();
+    let mut cache = cache.write().unwrap_or_else(PoisonError::into_inner);
+    if cache.len() >= CACHE_MAX {
+        cache.clear();
+    }
+    // Another thread may have inserted the same key in the meantime. Keep its value.
+    cache.entry(key.clone()).or_insert(value).clone()
+}

@@ -1,0 +1,84 @@
+//! Errors that occur while SQL is planned or executed.
+
+use runi_io::{Blame, StorageError};
+use runi_plugin::PluginError;
+
+/// A failure to plan or run SQL. Messages never quote the values of rows.
+#[derive(Debug, thiserror::Error)]
+pub enum QueryError {
+    /// A `select` failed on the data.
+    #[error("step `{stage}` failed: {message}")]
+    Query { stage: String, message: String },
+
+    #[error(
+        "step `{stage}` needs more memory than this run may use: {details}; increase `--memory`, or reduce the number of parallel workers \
+         with `--workers`"
+    )]
+    OutOfMemory {
+        stage: String,
+        /// The operator that needs the memory, and how much is left.
+        details: String,
+    },
+
+    #[error(transparent)]
+    Plugin(Box<PluginError>),
+
+    /// An error of DataFusion or Arrow that has no variant of its own, or a bug.
+    #[error("{context}: {message}")]
+    Engine {
+        /// The operation that failed, such as "cannot evaluate an assertion".
+        context: String,
+        message: String,
+    },
+}
+
+impl QueryError {
+    /// The stable code, which `runi explain` describes.
+    #[must_use]
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Query { .. } => "E0806",
+            Self::OutOfMemory { .. } => "E0820",
+            Self::Engine { .. } => "E0811",
+            Self::Plugin(error) => error.code(),
+        }
+    }
+
+    /// Who has to act, which determines the exit code.
+    #[must_use]
+    pub fn blame(&self) -> Blame {
+        match self {
+            Self::OutOfMemory { .. } => Blame::Environment,
+            Self::Plugin(error) if error.is_environmental() => Blame::Environment,
+            Self::Plugin(_) => Blame::Data,
+            Self::Query { message, .. } | Self::Engine { message, .. } => {
+                Blame::of_message(message)
+            }
+        }
+    }
+
+    /// For `map_err`: adds the failed operation to the error of a library.
+    pub fn engine<E: std::fmt::Display>(context: impl Into<String>) -> impl FnOnce(E) -> Self {
+        let context = context.into();
+        move |error| Self::Engine {
+            context,
+            message: error.to_string(),
+        }
+    }
+}
+
+impl From<PluginError> for QueryError {
+    fn from(error: PluginError) -> Self {
+        Self::Plugin(Box::new(error))
+    }
+}
+
+impl From<QueryError> for StorageError {
+    fn from(error: QueryError) -> Self {
+        Self::External {
+            code: error.code(),
+            category: error.blame(),
+            message: error.to_string(),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The left input of a join that loads it into memory, and may read it again if it does not fit.
+
+use super::wrapped::Change;
+use datafusion::common::{Result, resources_datafusion_err};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::execution_plan::reset_plan_states;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+#[derive(Debug)]
+pub struct LoadedInput {
+    /// Whether the join stays exact when it reads the input again. Otherwise, this is an error.
+    pub can_repeat: bool,
+    was_read: AtomicBool,
+}
+
+impl LoadedInput {
+    pub fn new(can_repeat: bool) -> Self {
+        Self {
+            can_repeat,
+            was_read: AtomicBool::new(false),
+        }
+    }
+}
+
+/// A clone belongs to another input, which was not read.
+impl Clone for LoadedInput {
+    fn clone(&self) -> Self {
+        Self::new(self.can_repeat)
+    }
+}
+
+impl Change for LoadedInput {
+    const NAME: &'static str = "LoadedInput";
+
+    fn execute(
+        &self,
+        input: &Arc<dyn ExecutionPlan>,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        if !self.was_read.swap(true, Ordering::Relaxed) {
+            return input.execute(partition, context);
+        }
+        if !self.can_repeat {
+            return Err(resources_datafusion_err!(
+                "a join without an equal key does not fit into memory"
+            ));
+        }
+        // Many operators can run only once.
+        reset_plan_states(Arc::clone(input))?.execute(partition, context)
+    }
+}

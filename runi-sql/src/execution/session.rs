@@ -1,0 +1,259 @@
+//! Runs `select`s: each run has one session, with its clock and its limits.
+
+use super::evaluate::{Evaluation, RunClock, evaluation_message, plugin_error};
+use super::guarded_plan::GuardingPlanner;
+use super::joins::physical_rules;
+use super::pool::RunPool;
+use super::spills::SealedSpills;
+use crate::check::query::plan_query;
+use crate::engine::DataFusionEngine;
+use crate::error::QueryError;
+use crate::functions::checked::check_plan_arithmetic;
+use crate::functions::durations::cast_to;
+use crate::functions::size_limits::SizeLimits;
+use crate::messages::{cannot_plan, clean};
+use crate::parser::nesting::with_stack;
+use crate::planner::View;
+use crate::plugin::PluginCalls;
+use crate::rewrite::guarded_joins::logical_rules;
+use crate::rewrite::literals::fold_plan_literals;
+use crate::rewrite::memberships::rewrite_memberships;
+use crate::rewrite::plan_rule::PlanRule;
+use crate::rewrite::truth_tests::rewrite_truth_tests;
+use datafusion::catalog::TableProvider;
+use datafusion::common::{Column, DataFusionError, internal_err};
+use datafusion::dataframe::DataFrame;
+use datafusion::datasource::provider_as_source;
+use datafusion::execution::disk_manager::DiskManagerBuilder;
+use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+use datafusion::execution::session_state::SessionState;
+use datafusion::execution::{SessionStateBuilder, TaskContext};
+use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::prelude::SessionConfig;
+use futures::executor::block_on;
+use runi_io::types::canonical_layout;
+use runi_model::sql::Bindings;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The limits of a run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionOptions {
+    /// The number of partitions that run in parallel; 0 means one per core.
+    pub target_partitions: usize,
+    pub batch_size: usize,
+    /// The memory limit in bytes; `None` means no limit. Joins, sorts and aggregates spill to disk when they reach it, and the maximum size
+    /// of values depends on it.
+    pub memory_limit: Option<usize>,
+    /// The directory for spilled data; `None` means the temporary directory of the system.
+    pub spill_directory: Option<PathBuf>,
+}
+
+impl Default for SessionOptions {
+    fn default() -> Self {
+        Self {
+            target_partitions: 0,
+            batch_size: 8192,
+            memory_limit: None,
+            spill_directory: None,
+        }
+    }
+}
+
+/// Plans the `select`s of one run. `now()` returns the same time in all of them.
+#[derive(Debug, Clone)]
+pub struct QuerySession {
+    state: SessionState,
+}
+
+impl QuerySession {
+    /// Creates a session in which `now()` returns `clock`.
+    ///
+    /// # Errors
+    /// When the spill directory cannot be used.
+    pub fn new(clock: RunClock, options: &SessionOptions) -> Result<Self, QueryError> {
+        Self::for_run(
+            &Evaluation::with_sizes(
+                clock,
+                options
+                    .memory_limit
+                    .map_or_else(SizeLimits::default, SizeLimits::for_memory),
+            ),
+            options,
+        )
+    }
+
+    /// The same with the clock, the sizes of values and the plugins that the expressions of a run have.
+    pub fn for_run(evaluation: &Evaluation, options: &SessionOptions) -> Result<Self, QueryError> {
+        let mut config = SessionConfig::new()
+            .with_batch_size(options.batch_size.max(1))
+            .with_create_default_catalog_and_schema(false);
+        if options.target_partitions > 0 {
+            config = config.with_target_partitions(options.target_partitions);
+        }
+        // Nearly all rows satisfy their contract. With its default estimate of 20 %, DataFusion would build hash tables from the large side
+        // of a join.
+        config.options_mut().optimizer.default_filter_selectivity = 99;
+        // The guards of columns that can fail change whether these can be null.
+        config
+            .options_mut()
+            .execution
+            .skip_physical_aggregate_schema_check = true;
+        // If one side of a join is small, DataFusion reads it first and streams the other side. To partition both sides instead, it would
+        // copy every row of the large side once more, and rows would accumulate before the slower partitions.
+        let small = options.memory_limit.unwrap_or(1 << 30) / 8;
+        config
+            .options_mut()
+            .optimizer
+            .hash_join_single_partition_threshold = small;
+        config
+            .options_mut()
+            .optimizer
+            .hash_join_single_partition_threshold_rows = small / 64;
+        let spills = SealedSpills(
+            options
+                .spill_directory
+                .clone()
+                .unwrap_or_else(std::env::temp_dir),
+        );
+        let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(spills));
+        let mut runtime = RuntimeEnvBuilder::new().with_disk_manager_builder(disk);
+        config
+            .options_mut()
+            .extensions
+            .insert(SizeLimits::in_config(&evaluation.options));
+        if let Some(plugins) = PluginCalls::in_config(&evaluation.options) {
+            config.options_mut().extensions.insert(plugins.clone());
+        }
+        if let Some(limit) = options.memory_limit {
+            runtime = runtime.with_memory_pool(Arc::new(RunPool::new(limit)));
+        }
+        let runtime = runtime
+            .build_arc()
+            .map_err(QueryError::engine("cannot prepare the query engine"))?;
+        // This is the only way for functions to read the session options.
+        let mut props = ExecutionProps::new().with_query_execution_start_time(evaluation.clock.0);
+        props.config_options = Some(Arc::clone(config.options()));
+        let state = SessionStateBuilder::new()
+            .with_config(config)
+            .with_runtime_env(runtime)
+            // Some optimizer rules look up aggregates by name: `distinct on` becomes `first_value`.
+            .with_aggregate_functions(
+                DataFusionEngine::shared()
+                    .functions
+                    .aggregate
+                    .values()
+                    .cloned()
+                    .collect(),
+            )
+            .with_optimizer_rules(logical_rules())
+            .with_physical_optimizer_rules(physical_rules(options.memory_limit))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "fold_literals",
+                rewrite: fold_plan_literals,
+            }))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "memberships",
+                rewrite: rewrite_memberships,
+            }))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "truth_tests",
+                rewrite: rewrite_truth_tests,
+            }))
+            .with_analyzer_rule(Arc::new(PlanRule {
+                name: "check_arithmetic",
+                rewrite: check_plan_arithmetic,
+            }))
+            .with_query_planner(Arc::new(GuardingPlanner))
+            .with_execution_props(props)
+            .build();
+        Ok(Self { state })
+    }
+
+    pub fn context(&self) -> Arc<TaskContext> {
+        self.state.task_ctx()
+    }
+
+    /// Optimizes a plan and creates its operators.
+    pub fn create_operators(
+        &self,
+        plan: &LogicalPlan,
+    ) -> Result<Arc<dyn ExecutionPlan>, DataFusionError> {
+        planning(|| block_on(self.state.create_physical_plan(plan)))
+    }
+
+    /// Plans a `select` that reads the given tables. The query runs when the returned frame is executed with `execute_stream` or
+    /// `execute_stream_partitioned`.
+    ///
+    /// # Errors
+    /// When the SQL is invalid for these tables.
+    pub fn plan(
+        &self,
+        sql: &str,
+        bindings: &Bindings,
+        views: &[(String, Arc<dyn TableProvider>)],
+    ) -> Result<DataFrame, QueryError> {
+        let views: Vec<View> = views
+            .iter()
+            .map(|(name, table)| (name.clone(), provider_as_source(Arc::clone(table))))
+            .collect();
+        let plan = DataFusionEngine::shared().with_text(sql, bindings, |engine, text| {
+            plan_query(engine, text, &views)
+        });
+        let plan = plan.map_err(|errors| cannot_plan(sql, &errors))?;
+        with_stack(|| {
+            let plan = with_canonical_layout(plan)
+                .map_err(QueryError::engine(format!("cannot plan `{sql}`")))?;
+            Ok(DataFrame::new(self.state.clone(), plan))
+        })
+    }
+
+    /// Converts an error of an execution. The message contains no values, because they may be sensitive.
+    #[must_use]
+    pub fn failure(stage: &str, error: &DataFusionError) -> QueryError {
+        if let Some(error) = plugin_error(error) {
+            return error.clone().into();
+        }
+        let stage = stage.to_owned();
+        match error.find_root() {
+            // This message contains operators and sizes, but no values.
+            DataFusionError::ResourcesExhausted(message) => QueryError::OutOfMemory {
+                stage,
+                details: clean(message),
+            },
+            _ => QueryError::Query {
+                stage,
+                message: evaluation_message(error),
+            },
+        }
+    }
+}
+
+fn planning<T>(plan: impl FnOnce() -> Result<T, DataFusionError>) -> Result<T, DataFusionError> {
+    with_stack(|| catch_unwind(AssertUnwindSafe(plan)))
+        .unwrap_or_else(|_| internal_err!("the planner panicked"))
+}
+
+/// Casts the columns that have another Arrow layout than all batches of the engine. Some functions return such columns.
+fn with_canonical_layout(plan: LogicalPlan) -> Result<LogicalPlan, DataFusionError> {
+    if plan
+        .schema()
+        .fields()
+        .iter()
+        .all(|field| canonical_layout(field.data_type()) == *field.data_type())
+    {
+        return Ok(plan);
+    }
+    let columns = plan.schema().iter().map(|(qualifier, field)| {
+        let column = Expr::Column(Column::new(qualifier.cloned(), field.name()));
+        Ok(
+            cast_to(column, &canonical_layout(field.data_type()), plan.schema())?
+                .alias(field.name()),
+        )
+    });
+    let columns = columns.collect::<Result<Vec<_>, DataFusionError>>()?;
+    LogicalPlanBuilder::from(plan).project(columns)?.build()
+}

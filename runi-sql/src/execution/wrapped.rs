@@ -1,0 +1,123 @@
+//! Operators that return the rows of another operator, but change its behaviour or what the optimizer knows about it.
+
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{Result, Statistics, internal_err};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_plan::statistics::StatisticsArgs;
+use datafusion::physical_plan::{
+    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
+    ReplaceChildrenOptions,
+};
+use std::fmt;
+use std::sync::Arc;
+
+/// What a wrapper changes.
+pub trait Change: fmt::Debug + Clone + Send + Sync + 'static {
+    const NAME: &'static str;
+    /// Whether the optimizer may sort the input instead of the result.
+    const KEEPS_ORDER: bool = true;
+
+    fn properties(&self, input: &Arc<dyn ExecutionPlan>) -> Arc<PlanProperties> {
+        Arc::clone(input.properties())
+    }
+
+    /// # Errors
+    /// When the input cannot start.
+    fn execute(
+        &self,
+        input: &Arc<dyn ExecutionPlan>,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        input.execute(partition, context)
+    }
+}
+
+#[derive(Debug)]
+pub struct Wrapped<C> {
+    input: Arc<dyn ExecutionPlan>,
+    properties: Arc<PlanProperties>,
+    pub change: C,
+}
+
+impl<C: Change> Wrapped<C> {
+    pub(crate) fn wrap(input: Arc<dyn ExecutionPlan>, change: C) -> Arc<dyn ExecutionPlan> {
+        Arc::new(Self {
+            properties: change.properties(&input),
+            input,
+            change,
+        })
+    }
+}
+
+impl<C: Change> DisplayAs for Wrapped<C> {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.change)
+    }
+}
+
+impl<C: Change> ExecutionPlan for Wrapped<C> {
+    fn name(&self) -> &'static str {
+        C::NAME
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn maintains_input_order(&self) -> Vec<bool> {
+        vec![C::KEEPS_ORDER]
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        vec![&self.input]
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+        _: ReplaceChildrenOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let Ok([input]) = <[_; 1]>::try_from(children) else {
+            return internal_err!("a wrapper has one child");
+        };
+        Ok(Self::wrap(input, self.change.clone()))
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.replace_children(
+            children,
+            ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute),
+        )
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        self.change.execute(&self.input, partition, context)
+    }
+
+    fn statistics_from_inputs(
+        &self,
+        inputs: &[Arc<Statistics>],
+        _: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>> {
+        Ok(inputs.first().map_or_else(
+            || Arc::new(Statistics::new_unknown(&self.schema())),
+            Arc::clone,
+        ))
+    }
+}

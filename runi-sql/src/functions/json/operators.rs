@@ -1,0 +1,111 @@
+//! The operators and casts of JSON values, which all become calls.
+
+use super::Function;
+use crate::messages::refused;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::planner::{
+    ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr,
+};
+use datafusion::logical_expr::{Cast, Expr, ExprSchemable, GetFieldAccess, TryCast, Unnest, lit};
+use datafusion::sql::sqlparser::ast::BinaryOperator;
+use runi_io::json::is_json;
+use runi_io::types::type_name;
+
+/// Plans `value -> path`, `value ->> path` and `value[path]`.
+#[derive(Debug)]
+pub(crate) struct JsonOperators;
+
+impl ExprPlanner for JsonOperators {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        _: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
+        let function = match expr.op {
+            BinaryOperator::Arrow => Function::Extract,
+            BinaryOperator::LongArrow => Function::ExtractString,
+            _ => return Ok(PlannerResult::Original(expr)),
+        };
+        Ok(PlannerResult::Planned(
+            function.call(vec![expr.left, expr.right]),
+        ))
+    }
+
+    fn plan_field_access(
+        &self,
+        access: RawFieldAccessExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawFieldAccessExpr>> {
+        if !access.expr.get_type(schema).is_ok_and(|ty| is_json(&ty)) {
+            return Ok(PlannerResult::Original(access));
+        }
+        let path = match access.field_access {
+            GetFieldAccess::NamedStructField { name } => lit(name),
+            GetFieldAccess::ListIndex { key } => *key,
+            GetFieldAccess::ListRange { .. } => {
+                return refused(
+                    "a `json` has no slices",
+                    "slice the list `json_array_elements(…)`",
+                );
+            }
+        };
+        Ok(PlannerResult::Planned(
+            Function::Extract.call(vec![access.expr, path]),
+        ))
+    }
+}
+
+/// Refuses `unnest` of a `json`, which would take the struct around its text apart.
+///
+/// # Errors
+/// When a column has this type.
+pub(crate) fn refuse_unnest(unnest: &Unnest) -> Result<()> {
+    let fields = unnest.input.schema().fields();
+    if unnest
+        .struct_type_columns
+        .iter()
+        .filter_map(|at| fields.get(*at))
+        .any(|field| is_json(field.data_type()))
+    {
+        return refused(
+            "`unnest` needs a list, but this is a `json`",
+            "write `unnest(json_array_elements(…))`",
+        );
+    }
+    Ok(())
+}
+
+/// Replaces a cast from or to `json`. Returns whether it changed anything.
+///
+/// # Errors
+/// When a `json` is cast to a list or a struct.
+pub(crate) fn replace_cast(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
+    let is_try = matches!(expr, Expr::TryCast(_));
+    let (Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field })) =
+        expr
+    else {
+        return Ok(false);
+    };
+    let (Ok(from), to) = (value.get_type(schema), field.data_type()) else {
+        return Ok(false);
+    };
+    let function = match (is_json(&from), is_json(to)) {
+        (false, true) if from.is_string() && is_try => Function::TryParse,
+        (false, true) if from.is_string() => Function::Parse,
+        (false, true) => Function::ToJson,
+        (true, false) if to.is_string() => Function::Text,
+        (true, false) if to.is_nested() => {
+            return refused(
+                format!("a `json` cannot be cast to {}", type_name(to)),
+                "take it apart with `->>` and `json_array_elements`",
+            );
+        }
+        (true, false) => {
+            **value = Function::ExtractString.call(vec![std::mem::take(&mut **value), lit("$")]);
+            return Ok(true);
+        }
+        _ => return Ok(false),
+    };
+    *expr = function.call(vec![std::mem::take(&mut **value)]);
+    Ok(true)
+}

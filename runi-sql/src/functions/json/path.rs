@@ -1,0 +1,128 @@
+//! Paths to a part of a JSON value, as DuckDB writes them: `$.items[0]."unit price"`, the pointer `/items/0`, a key, or an index.
+
+use runi_io::json::JsonText;
+
+#[derive(Debug)]
+enum Step {
+    Key(String),
+    /// From 0. A negative one counts from the end.
+    Index(i64),
+    /// A part of a pointer, which is an index if it meets an array.
+    Either(String),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Path(Vec<Step>);
+
+const WILDCARD: &str =
+    "a wildcard selects several values; get the items of an array with `json_array_elements`";
+
+impl Path {
+    pub(super) fn index(index: i64) -> Self {
+        Self(vec![Step::Index(index)])
+    }
+
+    /// # Errors
+    /// A sentence that does not repeat the path, because a path from a column may be sensitive.
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        if let Some(pointer) = text.strip_prefix('/') {
+            return Ok(Self(
+                pointer
+                    .split('/')
+                    .map(|part| Step::Either(part.replace("~1", "/").replace("~0", "~")))
+                    .collect(),
+            ));
+        }
+        let mut rest = match text.strip_prefix('$') {
+            Some(rest) => rest,
+            None if text.is_empty() => text,
+            None if text == "*" => return Err(WILDCARD),
+            None => return Ok(Self(vec![Step::Key(text.to_owned())])),
+        };
+        let mut steps = Vec::new();
+        while !rest.is_empty() {
+            let (step, after) = match (
+                rest.strip_prefix(".\""),
+                rest.strip_prefix('.'),
+                rest.strip_prefix('['),
+            ) {
+                (Some(text), ..) => quoted_key(text)?,
+                (_, Some(text), _) => key(text)?,
+                (.., Some(text)) => index(text)?,
+                _ => return Err("each step must start with `.` or `[`"),
+            };
+            steps.push(step);
+            rest = after;
+        }
+        Ok(Self(steps))
+    }
+
+    /// If an object has a key twice, the first value counts.
+    pub(super) fn find<'a>(&self, value: JsonText<'a>) -> Option<JsonText<'a>> {
+        self.0.iter().try_fold(value, |value, step| match step {
+            Step::Either(text) if value.0.starts_with('[') => {
+                let index = text
+                    .parse::<usize>()
+                    .ok()
+                    .filter(|index| index.to_string() == *text)?;
+                value.items().get(index).copied()
+            }
+            Step::Key(key) | Step::Either(key) => value
+                .entries()
+                .into_iter()
+                .find(|(own, _)| own == key)
+                .map(|(_, value)| value),
+            Step::Index(index) => {
+                let (items, distance) =
+                    (value.items(), usize::try_from(index.unsigned_abs()).ok()?);
+                items
+                    .get(if *index < 0 {
+                        items.len().checked_sub(distance)?
+                    } else {
+                        distance
+                    })
+                    .copied()
+            }
+        })
+    }
+}
+
+/// A step, and the text after it.
+type Parsed<'a> = Result<(Step, &'a str), &'static str>;
+
+fn key(text: &str) -> Parsed<'_> {
+    match text.split_at(text.find(['.', '[']).unwrap_or(text.len())) {
+        ("", _) => Err("a key must follow each `.`"),
+        (key, _) if key.starts_with('*') => Err(WILDCARD),
+        (key, rest) => Ok((Step::Key(key.to_owned()), rest)),
+    }
+}
+
+fn quoted_key(text: &str) -> Parsed<'_> {
+    let (mut key, mut characters) = (String::new(), text.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            '"' => return Ok((Step::Key(key), characters.as_str())),
+            '\\' if characters.as_str().starts_with(['"', '\\']) => key.extend(characters.next()),
+            other => key.push(other),
+        }
+    }
+    Err("a key in quotes has no closing `\"`")
+}
+
+fn index(text: &str) -> Parsed<'_> {
+    let (inside, rest) = text.split_once(']').ok_or("an index has no closing `]`")?;
+    if inside == "*" {
+        return Err(WILDCARD);
+    }
+    let number = inside
+        .strip_prefix('#')
+        .filter(|number| number.starts_with('-'))
+        .unwrap_or(inside);
+    let index = number
+        .parse::<i64>()
+        .ok()
+        .filter(|_| !number.starts_with('+'))
+        .ok_or("an index must be a whole number")?;
+    Ok((Step::Index(index), rest))
+}

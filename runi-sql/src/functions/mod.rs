@@ -1,0 +1,16 @@
+//! Scalar functions, their memory limits, and the list of all functions.
+
+pub(crate) mod bounded;
+mod calendar;
+pub(crate) mod checked;
+pub(crate) mod decimal_texts;
+pub(crate) mod durations;
+pub(crate) mod interval_length;
+pub(crate) mod json;
+mod list_items;
+pub(crate) mod local_time;
+mod patterns;
+pub(crate) mod registry;
+mod result_sizes;
+mod shared;
+pub(crate) mod size_limits;

@@ -1,0 +1,347 @@
+//! The common column of `a join b using (k)`.
+//!
+//! `k` has the value of the table that has a row. DataFusion always takes it from `a`, so it would be null in rows that only `b` has
+//! (apache/datafusion#22881). For `*`, it takes it from the table whose name sorts first. So these joins get an `on`, and `k` becomes
+//! `coalesce(a.k, b.k)`, or the column of the table that has all rows. A `k` that is not replaced is ambiguous, so it cannot be wrong.
+
+use super::corrections::call;
+use super::text::SqlText;
+use crate::messages::not_allowed;
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, ExcludeSelectItem, Expr, Ident, Join, JoinConstraint, JoinOperator, ObjectName,
+    Query, ReplaceSelectElement, ReplaceSelectItem, Select, SelectItem,
+    SelectItemQualifiedWildcardKind, Spanned, TableFactor, VisitMut, VisitorMut,
+    WildcardAdditionalOptions,
+};
+use datafusion::sql::sqlparser::tokenizer::Span;
+use runi_model::sql::SqlError;
+use std::ops::ControlFlow;
+
+/// Replaces the common columns of all joins.
+///
+/// # Errors
+/// When a join does not show which tables they belong to.
+pub(crate) fn merge_common_columns(
+    query: &mut Query,
+    text: &SqlText<'_>,
+) -> Result<(), Vec<SqlError>> {
+    match VisitMut::visit(query, &mut Merger) {
+        ControlFlow::Continue(()) => Ok(()),
+        ControlFlow::Break(span) => {
+            let help = "write `on a.k = b.k`, and select `coalesce(a.k, b.k) as k`";
+            Err(vec![not_allowed(
+                "it is unclear which tables have the common columns of this join",
+                text.known_range(span),
+                help,
+            )])
+        }
+    }
+}
+
+struct Merger;
+
+impl VisitorMut for Merger {
+    /// The position of a join that is not clear.
+    type Break = Span;
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Span> {
+        let joins = || select.from.iter().flat_map(|from| &from.joins);
+        if !joins().any(has_common_columns) {
+            return ControlFlow::Continue(());
+        }
+        let wrong = joins()
+            .find(|join| prefers_right(join))
+            .or_else(|| wrong_in_wildcard(select))
+            .map(|join| join.relation.span());
+        let mut merged = select.clone();
+        match (Joined::new(&mut merged), wrong) {
+            (Some(joined), _) => {
+                joined.replace_columns(&mut merged);
+                *select = merged;
+            }
+            (None, Some(span)) => return ControlFlow::Break(span),
+            (None, None) => {}
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn has_common_columns(join: &Join) -> bool {
+    use JoinConstraint::{Natural, Using};
+    matches!(
+        &join.join_operator,
+        JoinOperator::Join(Using(_) | Natural)
+            | JoinOperator::Inner(Using(_) | Natural)
+            | JoinOperator::Left(Using(_) | Natural)
+            | JoinOperator::LeftOuter(Using(_) | Natural)
+    ) || prefers_right(join)
+}
+
+/// The first left join for which `*` would have the common columns of the right table, which may be null.
+fn wrong_in_wildcard(select: &Select) -> Option<&Join> {
+    if !select
+        .projection
+        .iter()
+        .any(|item| matches!(item, SelectItem::Wildcard(_)))
+    {
+        return None;
+    }
+    select.from.iter().find_map(|from| {
+        let mut names: Vec<Option<Ident>> = vec![table_name(&from.relation)];
+        from.joins.iter().find(|join| {
+            let name = table_name(&join.relation);
+            let is_left = matches!(
+                join.join_operator,
+                JoinOperator::Left(_) | JoinOperator::LeftOuter(_)
+            );
+            let is_wrong = is_left
+                && has_common_columns(join)
+                && names.iter().any(|earlier| {
+                    earlier
+                        .as_ref()
+                        .zip(name.as_ref())
+                        .is_none_or(|(earlier, name)| name.value < earlier.value)
+                });
+            names.push(name);
+            is_wrong
+        })
+    })
+}
+
+/// Whether the value of a common column can come from the right table only.
+fn prefers_right(join: &Join) -> bool {
+    use JoinConstraint::{Natural, Using};
+    matches!(
+        &join.join_operator,
+        JoinOperator::Right(Using(_) | Natural)
+            | JoinOperator::RightOuter(Using(_) | Natural)
+            | JoinOperator::FullOuter(Using(_) | Natural)
+    )
+}
+
+/// The tables of a join, by their names.
+struct Joined {
+    tables: Vec<Ident>,
+    common: Vec<CommonColumn>,
+}
+
+struct CommonColumn {
+    name: Ident,
+    /// The tables that have the column.
+    tables: Vec<Ident>,
+    value: Expr,
+}
+
+impl Joined {
+    /// Replaces each `using` by `on`. `None` if it is unknown which tables have the columns.
+    fn new(select: &mut Select) -> Option<Self> {
+        let [from] = select.from.as_mut_slice() else {
+            return None;
+        };
+        let mut joined = Self {
+            tables: vec![table_name(&from.relation)?],
+            common: Vec::new(),
+        };
+        for join in &mut from.joins {
+            let table = table_name(&join.relation)?;
+            joined.join(&table, &mut join.join_operator)?;
+            joined.tables.push(table);
+        }
+        Some(joined)
+    }
+
+    fn join(&mut self, table: &Ident, operator: &mut JoinOperator) -> Option<()> {
+        let merge: fn(Expr, Expr) -> Expr = match operator {
+            JoinOperator::Right(_) | JoinOperator::RightOuter(_) => |_, right| right,
+            JoinOperator::FullOuter(_) => |left, right| call(Ident::new("coalesce"), [left, right]),
+            _ => |left, _| left,
+        };
+        let constraint = match operator {
+            JoinOperator::Join(constraint)
+            | JoinOperator::Inner(constraint)
+            | JoinOperator::Left(constraint)
+            | JoinOperator::LeftOuter(constraint)
+            | JoinOperator::Right(constraint)
+            | JoinOperator::RightOuter(constraint)
+            | JoinOperator::FullOuter(constraint) => constraint,
+            _ => return Some(()),
+        };
+        let names = match constraint {
+            JoinConstraint::Using(names) => names,
+            JoinConstraint::Natural => return None,
+            JoinConstraint::On(condition) => {
+                let _ = VisitMut::visit(
+                    condition,
+                    &mut Replacer {
+                        common: &self.common,
+                        depth: 0,
+                    },
+                );
+                return Some(());
+            }
+            JoinConstraint::None => return Some(()),
+        };
+        let mut conditions = Vec::new();
+        for name in names {
+            let name = name.0.first()?.as_ident()?;
+            let column = self.common_column(name)?;
+            let right = Expr::CompoundIdentifier(vec![table.clone(), name.clone()]);
+            conditions.push(binary(
+                column.value.clone(),
+                BinaryOperator::Eq,
+                right.clone(),
+            ));
+            column.value = merge(column.value.clone(), right);
+            column.tables.push(table.clone());
+        }
+        *constraint = JoinConstraint::On(
+            conditions
+                .into_iter()
+                .reduce(|left, right| binary(left, BinaryOperator::And, right))?,
+        );
+        Some(())
+    }
+
+    /// The column of the tables so far. `None` if several tables can have it.
+    fn common_column(&mut self, name: &Ident) -> Option<&mut CommonColumn> {
+        let index = match (
+            self.common
+                .iter()
+                .position(|common| common.name.value == name.value),
+            self.tables.as_slice(),
+        ) {
+            (Some(index), _) => index,
+            (None, [only]) => {
+                let value = Expr::CompoundIdentifier(vec![only.clone(), name.clone()]);
+                self.common.push(CommonColumn {
+                    name: name.clone(),
+                    tables: vec![only.clone()],
+                    value,
+                });
+                self.common.len() - 1
+            }
+            (None, _) => return None,
+        };
+        self.common.get_mut(index)
+    }
+
+    /// Replaces the common columns outside of `from`.
+    fn replace_columns(&self, select: &mut Select) {
+        let mut columns = Vec::new();
+        for item in std::mem::take(&mut select.projection) {
+            match item {
+                SelectItem::Wildcard(options)
+                    if options == WildcardAdditionalOptions::default() =>
+                {
+                    columns.extend(self.all_columns())
+                }
+                SelectItem::UnnamedExpr(Expr::Identifier(name))
+                    if self
+                        .common
+                        .iter()
+                        .any(|column| column.name.value == name.value) =>
+                {
+                    columns.push(SelectItem::ExprWithAlias {
+                        expr: Expr::Identifier(name.clone()),
+                        alias: name,
+                    });
+                }
+                other => columns.push(other),
+            }
+        }
+        select.projection = columns;
+        let from = std::mem::take(&mut select.from);
+        let _ = VisitMut::visit(
+            select,
+            &mut Replacer {
+                common: &self.common,
+                depth: 0,
+            },
+        );
+        select.from = from;
+    }
+
+    /// What `*` stands for. A common column has the place that it has in its first table.
+    fn all_columns(&self) -> impl Iterator<Item = SelectItem> {
+        self.tables.iter().map(|table| {
+            let (mut replaced, mut excluded) = (Vec::new(), Vec::new());
+            for column in &self.common {
+                match column.tables.iter().position(|owner| owner == table) {
+                    Some(0) => replaced.push(Box::new(ReplaceSelectElement {
+                        expr: column.value.clone(),
+                        column_name: column.name.clone(),
+                        as_keyword: true,
+                    })),
+                    Some(_) => excluded.push(ObjectName::from(vec![column.name.clone()])),
+                    None => {}
+                }
+            }
+            let options = WildcardAdditionalOptions {
+                opt_replace: (!replaced.is_empty())
+                    .then_some(ReplaceSelectItem { items: replaced }),
+                opt_exclude: (!excluded.is_empty())
+                    .then_some(ExcludeSelectItem::Multiple(excluded)),
+                ..WildcardAdditionalOptions::default()
+            };
+            SelectItem::QualifiedWildcard(
+                SelectItemQualifiedWildcardKind::ObjectName(ObjectName::from(vec![table.clone()])),
+                options,
+            )
+        })
+    }
+}
+
+/// The alias of a table, or its name.
+pub(super) fn table_name(table: &TableFactor) -> Option<Ident> {
+    match table {
+        TableFactor::Table {
+            alias: Some(alias), ..
+        }
+        | TableFactor::Derived {
+            alias: Some(alias), ..
+        } => Some(alias.name.clone()),
+        TableFactor::Table { name, .. } => name.0.last()?.as_ident().cloned(),
+        _ => None,
+    }
+}
+
+fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
+    Expr::BinaryOp {
+        left: Box::new(left),
+        op,
+        right: Box::new(right),
+    }
+}
+
+struct Replacer<'a> {
+    common: &'a [CommonColumn],
+    /// The number of sub-queries around an expression. Their tables may have columns with the same names.
+    depth: usize,
+}
+
+impl VisitorMut for Replacer<'_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<()> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if self.depth == 0
+            && let Expr::Identifier(name) = expr
+            && let Some(column) = self
+                .common
+                .iter()
+                .find(|column| column.name.value == name.value)
+        {
+            *expr = column.value.clone();
+        }
+        ControlFlow::Continue(())
+    }
+}

@@ -1,0 +1,274 @@
+//! The SQL dialect: the generic dialect of sqlparser, with names as in Postgres and types as in contracts.
+
+use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
+use datafusion::common::Result;
+use datafusion::logical_expr::planner::TypePlanner;
+use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, DataType as SqlType, Expr, TimezoneInfo};
+use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::{Parser, ParserError};
+use datafusion::sql::sqlparser::tokenizer::Token;
+use std::any::TypeId;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The maximum depth of nested operands. The parser itself allows fewer nested expressions.
+const OPERANDS_MAX: usize = 200;
+
+/// The generic dialect with these differences: `@` and `#` are never part of a word (`a@>b` contains an operator), backticks do not quote,
+/// `$name` is always a parameter, and some operators have another precedence.
+///
+/// Use a new value for each text, because it remembers where parsing failed.
+#[derive(Debug, Default)]
+pub(crate) struct RuniDialect {
+    /// The errors of operands, by the index of their first token. After an error, the parser tries `ceil(…` again as an ordinary function.
+    /// Without this memory, the time would double with each level of nesting.
+    failed: RefCell<BTreeMap<usize, ParserError>>,
+    /// The operand that [`Dialect::parse_prefix`] has passed back to the parser.
+    entered: Cell<Option<usize>>,
+    /// The number of operands that are being parsed. The parser has no limit for `interval interval …`.
+    depth: Cell<usize>,
+}
+
+impl Dialect for RuniDialect {
+    fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
+        let start = parser.index();
+        if self.entered.take() == Some(start) {
+            return None;
+        }
+        if let Some(error) = self.failed.borrow().get(&start) {
+            return Some(Err(error.clone()));
+        }
+        let depth = self.depth.get();
+        if depth >= OPERANDS_MAX {
+            return Some(Err(ParserError::RecursionLimitExceeded));
+        }
+        self.entered.set(Some(start));
+        self.depth.set(depth + 1);
+        let parsed = parser.parse_prefix();
+        self.depth.set(depth);
+        if let Err(error) = &parsed {
+            self.failed.borrow_mut().insert(start, error.clone());
+        }
+        Some(parsed)
+    }
+
+    /// The parser would read everything after `is distinct from` as its operand, and the first item of `in ((select …), 1)` as the whole
+    /// list.
+    fn parse_infix(
+        &self,
+        parser: &mut Parser<'_>,
+        left: &Expr,
+        _: u8,
+    ) -> Option<Result<Expr, ParserError>> {
+        use Keyword::{DISTINCT, FROM, IS, NOT};
+        if begins_with_item_in_parentheses(parser) {
+            return Some(parse_list(parser, left));
+        }
+        let negated = parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]);
+        if !negated && !parser.parse_keywords(&[IS, DISTINCT, FROM]) {
+            return None;
+        }
+        let left = Box::new(left.clone());
+        let right = parser
+            .parse_subexpr(self.prec_value(Precedence::Is))
+            .map(Box::new);
+        Some(right.map(|right| {
+            if negated {
+                Expr::IsNotDistinctFrom(left, right)
+            } else {
+                Expr::IsDistinctFrom(left, right)
+            }
+        }))
+    }
+
+    /// In PostgreSQL and DuckDB, `||` and the bitwise operators have one precedence, below `+`. The operators for JSON have it in PostgreSQL.
+    fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
+        use Token::{Ampersand, Arrow, LongArrow, Pipe, ShiftLeft, ShiftRight, StringConcat};
+        let next = parser.peek_token();
+        matches!(
+            next.token,
+            Ampersand | Arrow | LongArrow | Pipe | ShiftLeft | ShiftRight | StringConcat
+        )
+        .then(|| Ok(self.prec_value(Precedence::Pipe)))
+    }
+
+    // The parser supports many features only for the type id of the generic dialect.
+    fn dialect(&self) -> TypeId {
+        TypeId::of::<GenericDialect>()
+    }
+
+    fn is_identifier_start(&self, ch: char) -> bool {
+        ch.is_alphabetic() || ch == '_'
+    }
+
+    fn is_identifier_part(&self, ch: char) -> bool {
+        ch.is_alphanumeric() || ch == '_'
+    }
+
+    fn is_delimited_identifier_start(&self, ch: char) -> bool {
+        ch == '"'
+    }
+
+    fn supports_dollar_placeholder(&self) -> bool {
+        true
+    }
+
+    fn supports_group_by_expr(&self) -> bool {
+        true
+    }
+
+    fn supports_left_associative_joins_without_parens(&self) -> bool {
+        true
+    }
+
+    fn supports_window_function_null_treatment_arg(&self) -> bool {
+        true
+    }
+
+    fn supports_window_clause_named_window_reference(&self) -> bool {
+        true
+    }
+
+    fn supports_select_wildcard_except(&self) -> bool {
+        true
+    }
+
+    fn supports_select_wildcard_exclude(&self) -> bool {
+        true
+    }
+
+    fn supports_select_wildcard_replace(&self) -> bool {
+        true
+    }
+
+    fn allow_extract_custom(&self) -> bool {
+        true
+    }
+
+    fn allow_extract_single_quotes(&self) -> bool {
+        true
+    }
+
+    fn supports_filter_during_aggregation(&self) -> bool {
+        true
+    }
+
+    fn supports_within_after_array_aggregation(&self) -> bool {
+        true
+    }
+
+    fn supports_parens_around_table_factor(&self) -> bool {
+        true
+    }
+
+    fn supports_values_as_table_factor(&self) -> bool {
+        true
+    }
+
+    fn supports_bitwise_shift_operators(&self) -> bool {
+        true
+    }
+
+    fn supports_nested_comments(&self) -> bool {
+        true
+    }
+
+    fn supports_string_escape_constant(&self) -> bool {
+        true
+    }
+
+    fn supports_array_typedef_with_brackets(&self) -> bool {
+        true
+    }
+}
+
+/// Whether the next tokens are `in ((…),` or `not in ((…),`.
+fn begins_with_item_in_parentheses(parser: &Parser<'_>) -> bool {
+    let token = |index| &parser.token_at(index).token;
+    let mut tokens = (parser.index()..)
+        .map(token)
+        .filter(|token| !matches!(token, Token::Whitespace(_)))
+        .peekable();
+    let is = |token: &Token, keyword| matches!(token, Token::Word(word) if word.keyword == keyword);
+    tokens.next_if(|token| is(token, Keyword::NOT));
+    if !tokens.next().is_some_and(|token| is(token, Keyword::IN))
+        || tokens.next() != Some(&Token::LParen)
+    {
+        return false;
+    }
+    let mut depth = 0_usize;
+    let mut ends_item = |token: &Token| {
+        match token {
+            Token::LParen => depth += 1,
+            Token::RParen => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth == 0 || *token == Token::EOF
+    };
+    tokens.find(|token| ends_item(token)) == Some(&Token::RParen)
+        && tokens.next() == Some(&Token::Comma)
+}
+
+/// Parses `in (…)` or `not in (…)`.
+fn parse_list(parser: &mut Parser<'_>, left: &Expr) -> Result<Expr, ParserError> {
+    let negated = parser.parse_keyword(Keyword::NOT);
+    parser.expect_keyword(Keyword::IN)?;
+    parser.expect_token(&Token::LParen)?;
+    let list = parser.parse_comma_separated(Parser::parse_expr)?;
+    parser.expect_token(&Token::RParen)?;
+    Ok(Expr::InList {
+        expr: Box::new(left.clone()),
+        list,
+        negated,
+    })
+}
+
+/// Gives type names the same meaning as in contracts: `timestamp` has microseconds, and `int8` has 8 bits.
+#[derive(Debug)]
+pub(crate) struct ContractTypes;
+
+impl TypePlanner for ContractTypes {
+    fn plan_type_field(&self, ty: &SqlType) -> Result<Option<FieldRef>> {
+        Ok(arrow_type(ty).map(|ty| Arc::new(Field::new("", ty, true))))
+    }
+}
+
+fn arrow_type(ty: &SqlType) -> Option<ArrowType> {
+    Some(match ty {
+        SqlType::Int8(None) => ArrowType::Int8,
+        SqlType::Int16 => ArrowType::Int16,
+        SqlType::Int32 => ArrowType::Int32,
+        SqlType::Int64 => ArrowType::Int64,
+        SqlType::UInt8 => ArrowType::UInt8,
+        SqlType::UInt16 => ArrowType::UInt16,
+        SqlType::UInt32 => ArrowType::UInt32,
+        SqlType::UInt64 => ArrowType::UInt64,
+        SqlType::Float32 => ArrowType::Float32,
+        SqlType::Float64 => ArrowType::Float64,
+        SqlType::JSON => runi_io::json::layout(),
+        SqlType::Binary(_) | SqlType::Varbinary(_) | SqlType::Bytea | SqlType::Blob(_) => {
+            ArrowType::BinaryView
+        }
+        SqlType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
+            ArrowType::Time64(TimeUnit::Microsecond)
+        }
+        SqlType::Timestamp(precision, zone) => {
+            let unit = match precision {
+                None | Some(6) => TimeUnit::Microsecond,
+                Some(0) => TimeUnit::Second,
+                Some(3) => TimeUnit::Millisecond,
+                Some(9) => TimeUnit::Nanosecond,
+                Some(_) => return None,
+            };
+            let zone = matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone)
+                .then(|| Arc::from("UTC"));
+            ArrowType::Timestamp(unit, zone)
+        }
+        SqlType::Array(
+            ArrayElemTypeDef::AngleBracket(item) | ArrayElemTypeDef::SquareBracket(item, None),
+        ) => ArrowType::List(Arc::new(Field::new_list_field(arrow_type(item)?, true))),
+        _ => return None,
+    })
+}

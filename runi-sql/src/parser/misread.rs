@@ -1,0 +1,303 @@
+//! Operators and literals that DataFusion accepts, but reads differently from DuckDB and PostgreSQL, or cannot run.
+
+use super::text::SqlText;
+use crate::messages::not_allowed;
+use arrow::compute::kernels::cast_utils::IntervalUnit;
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned,
+    UnaryOperator, Value, ValueWithSpan, WindowFrameBound, WindowSpec, WindowType,
+};
+use runi_model::sql::SqlError;
+use std::ops::Range;
+use std::str::FromStr;
+
+/// The parts of a date that [`IntervalUnit`] does not have.
+const OTHER_PARTS: [&str; 7] = ["isoyear", "quarter", "qtr", "doy", "dow", "isodow", "epoch"];
+
+const UNITS: [&str; 10] = [
+    "microsecond",
+    "millisecond",
+    "second",
+    "minute",
+    "hour",
+    "day",
+    "week",
+    "month",
+    "quarter",
+    "year",
+];
+
+/// PostgreSQL's words for the parts of a date, and those of `strftime`.
+const FORMATS: [(&str, &str); 11] = [
+    ("YYYY", "%Y"),
+    ("HH24", "%H"),
+    ("Month", "%B"),
+    ("Mon", "%b"),
+    ("Day", "%A"),
+    ("DDD", "%j"),
+    ("MM", "%m"),
+    ("DD", "%d"),
+    ("MI", "%M"),
+    ("SS", "%S"),
+    ("YY", "%y"),
+];
+
+/// Corrects an expression, or returns an error if it has no correct form.
+pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<SqlError>> {
+    let span = expr.span();
+    // Only for errors: it reads the text from its start, so a list with many items would take forever.
+    let range = || text.known_range(span);
+    match expr {
+        Expr::BinaryOp {
+            op: BinaryOperator::BitwiseXor,
+            ..
+        } => refuse(
+            "`^` is not supported",
+            range(),
+            "write `power(a, b)` for a power, and `(a | b) - (a & b)` for an exclusive or",
+        ),
+        Expr::Like {
+            pattern,
+            escape_char: escape @ Some(_),
+            ..
+        }
+        | Expr::ILike {
+            pattern,
+            escape_char: escape @ Some(_),
+            ..
+        } => {
+            let escaped = escape
+                .as_ref()
+                .and_then(literal)
+                .zip(literal_of(pattern))
+                .map(|(escape, pattern)| with_backslashes(pattern, escape));
+            let Some(escaped) = escaped else {
+                return refuse(
+                    "`escape` needs a pattern in quotes",
+                    range(),
+                    "use `replace` to put a backslash before `%` and `_`",
+                );
+            };
+            **pattern = Expr::Value(Value::SingleQuotedString(escaped).into());
+            *escape = None;
+            Ok(())
+        }
+        Expr::BinaryOp { op, right, .. } if is_regex(op) => {
+            keep_backslashes(right);
+            Ok(())
+        }
+        // DataFusion searches the list, and does not find a null. `x = any (list)` is the opposite of `x <> all (list)`, which is exact.
+        Expr::AnyOp {
+            left,
+            compare_op: BinaryOperator::Eq,
+            right,
+            ..
+        } if !matches!(right.as_ref(), Expr::Subquery(_)) => {
+            let null = || Box::new(Expr::value(Value::Null));
+            let (left, right) = (
+                std::mem::replace(left, null()),
+                std::mem::replace(right, null()),
+            );
+            let all = Expr::AllOp {
+                left,
+                compare_op: BinaryOperator::NotEq,
+                right,
+            };
+            *expr = Expr::Nested(Box::new(Expr::UnaryOp {
+                op: UnaryOperator::Not,
+                expr: Box::new(all),
+            }));
+            Ok(())
+        }
+        Expr::Extract { field, .. } => check_part(&field.to_string(), "extract", &range),
+        Expr::Function(function) => {
+            if function
+                .name
+                .to_string()
+                .eq_ignore_ascii_case("regexp_like")
+                && let FunctionArguments::List(list) = &mut function.args
+                && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(pattern))) =
+                    list.args.get_mut(1)
+            {
+                keep_backslashes(pattern);
+            }
+            check_frame(function, &range).and_then(|()| check_call(function, &range))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn is_regex(op: &BinaryOperator) -> bool {
+    use BinaryOperator::{PGRegexIMatch, PGRegexMatch, PGRegexNotIMatch, PGRegexNotMatch};
+    matches!(
+        op,
+        PGRegexMatch | PGRegexIMatch | PGRegexNotMatch | PGRegexNotIMatch
+    )
+}
+
+/// DataFusion replaces simple patterns by `like`, and forgets that a backslash has a meaning there. It leaves patterns with a group as they are.
+fn keep_backslashes(pattern: &mut Expr) {
+    if let Expr::Value(ValueWithSpan {
+        value: Value::SingleQuotedString(text),
+        ..
+    }) = pattern
+        && text.contains('\\')
+    {
+        text.insert_str(0, "()");
+    }
+}
+
+fn refuse(
+    message: impl Into<String>,
+    range: Option<Range<usize>>,
+    help: impl Into<String>,
+) -> Result<(), Box<SqlError>> {
+    Err(Box::new(not_allowed(message, range, help)))
+}
+
+type Position<'a> = &'a dyn Fn() -> Option<Range<usize>>;
+
+fn check_call(function: &Function, range: Position<'_>) -> Result<(), Box<SqlError>> {
+    let name = function.name.to_string().to_lowercase();
+    let literals = || arguments(function).into_iter().map(literal_of);
+    match name.as_str() {
+        "date_part" | "datepart" => literals()
+            .next()
+            .flatten()
+            .map_or(Ok(()), |part| check_part(part, &name, range)),
+        "date_trunc" | "datetrunc" => match literals().next().flatten() {
+            Some(unit) if !UNITS.contains(&unit.to_lowercase().as_str()) => refuse(
+                format!("`{name}` has no unit `{unit}`"),
+                range(),
+                format!("use one of {}", UNITS.join(", ")),
+            ),
+            _ => Ok(()),
+        },
+        "to_char" | "date_format" | "to_date" | "to_time" | "to_timestamp" => {
+            match literals()
+                .skip(1)
+                .flatten()
+                .find(|text| !text.contains('%'))
+            {
+                Some(format) => {
+                    let strftime = FORMATS
+                        .iter()
+                        .fold(format.to_owned(), |text, (word, code)| {
+                            text.replace(word, code)
+                        });
+                    let help = format!(
+                        "formats are those of `strftime`, such as `'{}'`",
+                        if strftime.contains('%') {
+                            &strftime
+                        } else {
+                            "%Y-%m-%d"
+                        }
+                    );
+                    refuse(
+                        format!("the format `{format}` has no part of a date"),
+                        range(),
+                        help,
+                    )
+                }
+                None => Ok(()),
+            }
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Rejects `range between interval '-1 day' preceding and …`, which DataFusion runs with frames that end before they start.
+fn check_frame(function: &Function, range: Position<'_>) -> Result<(), Box<SqlError>> {
+    let Some(WindowType::WindowSpec(WindowSpec {
+        window_frame: Some(frame),
+        ..
+    })) = &function.over
+    else {
+        return Ok(());
+    };
+    let is_negative = |bound: &WindowFrameBound| match bound {
+        WindowFrameBound::Preceding(Some(distance))
+        | WindowFrameBound::Following(Some(distance)) => match distance.as_ref() {
+            Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                ..
+            } => true,
+            Expr::Interval(interval) => {
+                literal_of(&interval.value).is_some_and(|text| text.trim_start().starts_with('-'))
+            }
+            _ => false,
+        },
+        _ => false,
+    };
+    if std::iter::once(&frame.start_bound)
+        .chain(&frame.end_bound)
+        .any(is_negative)
+    {
+        let help =
+            "use `preceding` for rows before the current one, and `following` for rows after it";
+        return refuse("the limits of a window cannot be negative", range(), help);
+    }
+    Ok(())
+}
+
+fn check_part(part: &str, function: &str, range: Position<'_>) -> Result<(), Box<SqlError>> {
+    let part = part.to_lowercase();
+    let is_known = match IntervalUnit::from_str(&part) {
+        Ok(unit) => !matches!(unit, IntervalUnit::Century | IntervalUnit::Decade),
+        Err(_) => OTHER_PARTS.contains(&part.as_str()),
+    };
+    if is_known {
+        return Ok(());
+    }
+    let help = format!(
+        "use year, month, week, day, hour, minute, second, or one of {}",
+        OTHER_PARTS.join(", ")
+    );
+    refuse(format!("`{function}` has no part `{part}`"), range(), help)
+}
+
+fn arguments(function: &Function) -> Vec<&Expr> {
+    let FunctionArguments::List(list) = &function.args else {
+        return Vec::new();
+    };
+    let expr = |arg| match arg {
+        &FunctionArg::Unnamed(FunctionArgExpr::Expr(ref expr)) => Some(expr),
+        _ => None,
+    };
+    list.args.iter().filter_map(expr).collect()
+}
+
+fn literal_of(expr: &Expr) -> Option<&str> {
+    if let Expr::Value(value) = expr {
+        literal(value)
+    } else {
+        None
+    }
+}
+
+fn literal(value: &ValueWithSpan) -> Option<&str> {
+    if let Value::SingleQuotedString(text) = &value.value {
+        Some(text)
+    } else {
+        None
+    }
+}
+
+/// The same pattern, with a backslash as the escape character. An empty `escape` means that there is none.
+fn with_backslashes(pattern: &str, escape: &str) -> String {
+    let escape = escape.chars().next();
+    let mut escaped = String::new();
+    let mut chars = pattern.chars();
+    while let Some(next) = chars.next() {
+        if Some(next) == escape {
+            escaped.push('\\');
+            escaped.extend(chars.next());
+        } else {
+            if next == '\\' {
+                escaped.push('\\');
+            }
+            escaped.push(next);
+        }
+    }
+    escaped
+}

@@ -1,0 +1,484 @@
+//! Converts DataFusion's plans after type coercion. Each error is a phrase that names what the trees cannot hold.
+
+use super::{Aggregate, JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey, Window};
+use crate::check::assertion::with_count_columns;
+use crate::check::expr::plan_expr;
+use crate::check::query::coerce_types;
+use crate::engine::DataFusionEngine;
+use crate::messages::clean;
+use crate::parser::nesting::with_stack;
+use crate::rewrite::guarded::can_fail;
+use crate::rewrite::small_groups::leave_out;
+use arrow::datatypes::DataType as ArrowType;
+use arrow::util::display::array_value_to_string;
+use datafusion::common::{DFSchema, NullEquality, ScalarValue};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{
+    Distinct, Expr, ExprSchemable, FetchType, Join, JoinType, LogicalPlan, Operator, SkipType,
+    SortExpr, WindowFrameBound, binary_expr,
+};
+use datafusion::sql::sqlparser::ast;
+use runi_io::types::{canonical_layout, from_arrow, to_typed_schema};
+use runi_model::ir::QueryNode;
+use runi_model::schema::{Column, Schema};
+use runi_model::sql::{Bindings, SqlError};
+use runi_model::types::DataType;
+use std::fmt::Display;
+use std::sync::Arc;
+
+type Converted<T> = Result<T, String>;
+
+/// Resolves an expression over one row of `input`.
+///
+/// # Errors
+/// A phrase that names the part which the tree cannot hold.
+pub fn resolve_expr(sql: &str, input: &Schema, bindings: &Bindings) -> Converted<Scalar> {
+    DataFusionEngine::shared()
+        .with_text(sql, bindings, |engine, text| {
+            Ok(resolve_ast(engine, text.parse_expr()?, input))
+        })
+        .map_err(invalid)?
+}
+
+/// Resolves an assertion. Its columns are the returned row counts, such as `("valid", "trades")`.
+///
+/// # Errors
+/// As [`resolve_expr`].
+pub fn resolve_assertion(sql: &str) -> Converted<(Scalar, Vec<(String, String)>)> {
+    with_stack(|| {
+        let (ast, counts) = with_count_columns(sql).map_err(invalid)?;
+        let column = |index: usize| Column {
+            name: index.to_string(),
+            ty: DataType::Int64,
+            nullable: false,
+        };
+        Ok((
+            resolve_ast(
+                DataFusionEngine::shared(),
+                ast,
+                &Schema {
+                    columns: (0..counts.len()).map(column).collect(),
+                },
+            )?,
+            counts,
+        ))
+    })
+}
+
+/// Resolves a `select`, including the filter of its `@min_group`.
+///
+/// # Errors
+/// As [`resolve_expr`].
+pub fn resolve_query(query: &QueryNode, views: &[(String, Schema)]) -> Converted<Relation> {
+    let engine = DataFusionEngine::shared();
+    let mut plan = engine
+        .plan(&query.sql, views, &query.bindings)
+        .map_err(invalid)?;
+    with_stack(|| {
+        if let Some(floor) = &query.min_group {
+            plan = leave_out(plan, floor, &Arc::default()).map_err(failed)?;
+        }
+        let scope = Scope {
+            schema: &DFSchema::empty(),
+            outer: None,
+            min_group: query.min_group.as_ref().map(|floor| floor.size),
+        };
+        scope.relation(&coerce_types(engine, plan).map_err(failed)?)
+    })
+}
+
+fn resolve_ast(engine: &DataFusionEngine, ast: ast::Expr, input: &Schema) -> Converted<Scalar> {
+    let schema = DFSchema::try_from(to_typed_schema(input)).map_err(failed)?;
+    let expr = plan_expr(engine, ast, &schema).map_err(failed)?;
+    Scope {
+        schema: &schema,
+        outer: None,
+        min_group: None,
+    }
+    .scalar(&expr)
+}
+
+fn invalid(errors: Vec<SqlError>) -> String {
+    failed(
+        errors
+            .into_iter()
+            .next()
+            .map(|error| error.message)
+            .unwrap_or_default(),
+    )
+}
+
+fn failed(error: impl Display) -> String {
+    format!("this SQL ({})", clean(&error.to_string()))
+}
+
+fn plain_type(ty: &ArrowType) -> DataType {
+    from_arrow(&canonical_layout(ty)).unwrap_or(DataType::Unknown)
+}
+
+/// The columns that an expression can read.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    schema: &'a DFSchema,
+    outer: Option<&'a Scope<'a>>,
+    min_group: Option<u64>,
+}
+
+impl Scope<'_> {
+    fn relation(&self, plan: &LogicalPlan) -> Converted<Relation> {
+        let schema = match plan.inputs().as_slice() {
+            [input] => input.schema().as_ref().clone(),
+            [left, right] if matches!(plan, LogicalPlan::Join(_)) => {
+                left.schema().join(right.schema()).map_err(failed)?
+            }
+            inputs => merge_schema(inputs),
+        };
+        let scope = Scope {
+            schema: &schema,
+            ..*self
+        };
+        let input = |plan: &LogicalPlan| self.relation(plan).map(Box::new);
+        let kind = match plan {
+            LogicalPlan::TableScan(scan) => RelationKind::View(scan.table_name.table().to_owned()),
+            LogicalPlan::EmptyRelation(empty) if empty.produce_one_row => {
+                RelationKind::Values(vec![Vec::new()])
+            }
+            LogicalPlan::Values(values) => RelationKind::Values(
+                values
+                    .values
+                    .iter()
+                    .map(|row| scope.all(row))
+                    .collect::<Converted<_>>()?,
+            ),
+            LogicalPlan::SubqueryAlias(alias) => {
+                RelationKind::Alias(input(&alias.input)?, alias.alias.table().to_owned())
+            }
+            LogicalPlan::Projection(project) => {
+                RelationKind::Project(input(&project.input)?, scope.all(&project.expr)?)
+            }
+            LogicalPlan::Filter(filter) => {
+                RelationKind::Filter(input(&filter.input)?, scope.scalar(&filter.predicate)?)
+            }
+            LogicalPlan::Aggregate(group) => RelationKind::Group(
+                input(&group.input)?,
+                scope.all(&group.group_expr)?,
+                scope.all(&group.aggr_expr)?,
+            ),
+            LogicalPlan::Window(window) => {
+                RelationKind::Window(input(&window.input)?, scope.all(&window.window_expr)?)
+            }
+            LogicalPlan::Join(join) => scope.join(join, input(&join.left)?, input(&join.right)?)?,
+            LogicalPlan::Sort(sort) if sort.fetch.is_none() => {
+                RelationKind::Sort(input(&sort.input)?, scope.keys(&sort.expr)?)
+            }
+            LogicalPlan::Limit(limit) => match (
+                limit.get_skip_type().map_err(failed)?,
+                limit.get_fetch_type().map_err(failed)?,
+            ) {
+                (SkipType::Literal(skip), FetchType::Literal(fetch)) => {
+                    RelationKind::Limit(input(&limit.input)?, skip, fetch)
+                }
+                _ => return Err("a `limit` that is not a number".to_owned()),
+            },
+            LogicalPlan::Distinct(Distinct::All(rows)) => RelationKind::Distinct(input(rows)?),
+            LogicalPlan::Union(union) => RelationKind::UnionAll(
+                union
+                    .inputs
+                    .iter()
+                    .map(|part| self.relation(part))
+                    .collect::<Converted<_>>()?,
+            ),
+            LogicalPlan::Distinct(Distinct::On(_)) => return Err("`distinct on`".to_owned()),
+            LogicalPlan::Unnest(_) => return Err("`unnest`".to_owned()),
+            LogicalPlan::Subquery(_) => return Err("`lateral`".to_owned()),
+            _ => return Err("this form of `select`".to_owned()),
+        };
+        let columns = plan
+            .schema()
+            .fields()
+            .iter()
+            .map(|field| (field.name().clone(), plain_type(field.data_type())));
+        Ok(Relation {
+            columns: columns.collect(),
+            kind,
+        })
+    }
+
+    fn join(
+        &self,
+        join: &Join,
+        left: Box<Relation>,
+        right: Box<Relation>,
+    ) -> Converted<RelationKind> {
+        let kind = match join.join_type {
+            JoinType::Inner => JoinKind::Inner,
+            JoinType::Left => JoinKind::Left,
+            JoinType::Right => JoinKind::Right,
+            JoinType::Full => JoinKind::Full,
+            JoinType::LeftSemi => JoinKind::Semi,
+            JoinType::LeftAnti if !join.null_aware => JoinKind::Anti,
+            _ => return Err("this kind of join".to_owned()),
+        };
+        let equals = if join.null_equality == NullEquality::NullEqualsNull {
+            Operator::IsNotDistinctFrom
+        } else {
+            Operator::Eq
+        };
+        let pairs = join
+            .on
+            .iter()
+            .map(|(left, right)| binary_expr(left.clone(), equals, right.clone()));
+        Ok(RelationKind::Join(
+            left,
+            kind,
+            right,
+            self.all(&pairs.chain(join.filter.clone()).collect::<Vec<_>>())?,
+        ))
+    }
+
+    fn all<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> Converted<Vec<Scalar>> {
+        exprs.into_iter().map(|expr| self.scalar(expr)).collect()
+    }
+
+    fn keys(&self, keys: &[SortExpr]) -> Converted<Vec<SortKey>> {
+        keys.iter()
+            .map(|key| {
+                Ok(SortKey {
+                    value: self.scalar(&key.expr)?,
+                    ascending: key.asc,
+                    nulls_first: key.nulls_first,
+                })
+            })
+            .collect()
+    }
+
+    fn scalar(&self, expr: &Expr) -> Converted<Scalar> {
+        if matches!(expr, Expr::GroupingSet(_)) {
+            return Err("`rollup`, `cube` or `grouping sets`".to_owned());
+        }
+        let arrow = expr.get_type(self.schema).map_err(failed)?;
+        let (ty, can_fail) = (plain_type(&arrow), can_fail(expr, self.schema));
+        let boxed = |expr: &Expr| self.scalar(expr).map(Box::new);
+        let call = |name: &str, args: &[&Expr]| {
+            Ok::<_, String>(ScalarKind::Call(
+                name.to_owned(),
+                self.all(args.iter().copied())?,
+            ))
+        };
+        let negated = |is_negated: bool, kind: ScalarKind| {
+            if is_negated {
+                ScalarKind::Call(
+                    "not".to_owned(),
+                    vec![Scalar {
+                        ty: DataType::Boolean,
+                        can_fail,
+                        kind,
+                    }],
+                )
+            } else {
+                kind
+            }
+        };
+        let inner = |plan: &LogicalPlan| {
+            Scope {
+                outer: Some(self),
+                ..*self
+            }
+            .relation(plan)
+            .map(Box::new)
+        };
+        let kind = match expr {
+            Expr::Alias(alias) => return self.scalar(&alias.expr),
+            Expr::Column(column) => ScalarKind::Column {
+                depth: 0,
+                index: self.schema.index_of_column(column).map_err(failed)?,
+            },
+            Expr::OuterReferenceColumn(_, column) => {
+                let mut scopes = std::iter::successors(self.outer, |scope| scope.outer).zip(1..);
+                let found = scopes.find_map(|(scope, depth)| {
+                    Some((depth, scope.schema.maybe_index_of_column(column)?))
+                });
+                let (depth, index) = found.ok_or("this column of an outer query")?;
+                ScalarKind::Column { depth, index }
+            }
+            Expr::Literal(value, _) => literal(value)?,
+            Expr::Cast(cast) => match cast.expr.as_ref() {
+                Expr::Literal(value, _) if value.cast_to(&arrow).is_ok() => {
+                    literal(&value.cast_to(&arrow).map_err(failed)?)?
+                }
+                value => ScalarKind::Cast(boxed(value)?),
+            },
+            Expr::TryCast(cast) => ScalarKind::TryCast(boxed(&cast.expr)?),
+            Expr::BinaryExpr(binary) => ScalarKind::Binary(
+                boxed(&binary.left)?,
+                binary.op.to_string().to_lowercase(),
+                boxed(&binary.right)?,
+            ),
+            Expr::Not(value) => call("not", &[value])?,
+            Expr::Negative(value) => call("negative", &[value])?,
+            Expr::IsNull(value) | Expr::IsUnknown(value) => call("is null", &[value])?,
+            Expr::IsNotNull(value) | Expr::IsNotUnknown(value) => call("is not null", &[value])?,
+            Expr::IsTrue(value) => call("is true", &[value])?,
+            Expr::IsFalse(value) => call("is false", &[value])?,
+            Expr::IsNotTrue(value) => call("is not true", &[value])?,
+            Expr::IsNotFalse(value) => call("is not false", &[value])?,
+            Expr::Between(range) => negated(
+                range.negated,
+                call("between", &[&range.expr, &range.low, &range.high])?,
+            ),
+            Expr::InList(list) => negated(
+                list.negated,
+                call(
+                    "in",
+                    &[&*list.expr]
+                        .into_iter()
+                        .chain(&list.list)
+                        .collect::<Vec<_>>(),
+                )?,
+            ),
+            Expr::Like(like) if like.escape_char.is_none_or(|escape| escape == '\\') => negated(
+                like.negated,
+                call(
+                    if like.case_insensitive {
+                        "ilike"
+                    } else {
+                        "like"
+                    },
+                    &[&like.expr, &like.pattern],
+                )?,
+            ),
+            Expr::Case(case) => {
+                let arm = |(when, then): &(Box<Expr>, Box<Expr>)| {
+                    let when = case.expr.as_deref().map_or_else(
+                        || when.as_ref().clone(),
+                        |value| value.clone().eq(when.as_ref().clone()),
+                    );
+                    Ok((self.scalar(&when)?, self.scalar(then)?))
+                };
+                ScalarKind::Case(
+                    case.when_then_expr
+                        .iter()
+                        .map(arm)
+                        .collect::<Converted<_>>()?,
+                    case.else_expr.as_deref().map(boxed).transpose()?,
+                )
+            }
+            Expr::ScalarFunction(function) => {
+                match (function.name(), function.args.as_slice(), self.min_group) {
+                    ("keeps_group", [size], Some(least)) => {
+                        let least = Scalar {
+                            ty: DataType::Int64,
+                            can_fail: false,
+                            kind: ScalarKind::Literal(Some(least.to_string())),
+                        };
+                        ScalarKind::Binary(boxed(size)?, ">=".to_owned(), Box::new(least))
+                    }
+                    (name, args, _) => ScalarKind::Call(name.to_owned(), self.all(args)?),
+                }
+            }
+            Expr::AggregateFunction(function) if function.params.null_treatment.is_none() => {
+                let (name, call) = (function.func.name().to_owned(), &function.params);
+                let (args, filter) = (
+                    self.all(&call.args)?,
+                    self.all(call.filter.as_deref())?.pop(),
+                );
+                let order = self.keys(&call.order_by)?;
+                ScalarKind::Aggregate(Box::new(Aggregate {
+                    name,
+                    args,
+                    distinct: call.distinct,
+                    filter,
+                    order,
+                    over: None,
+                }))
+            }
+            Expr::WindowFunction(function) if function.params.null_treatment.is_none() => {
+                let (name, call) = (function.fun.name().to_owned(), &function.params);
+                let (start, end) = (
+                    bound(&call.window_frame.start_bound)?,
+                    bound(&call.window_frame.end_bound)?,
+                );
+                let frame =
+                    format!("{} between {start} and {end}", call.window_frame.units).to_lowercase();
+                let over = Some(Window {
+                    partition: self.all(&call.partition_by)?,
+                    order: self.keys(&call.order_by)?,
+                    frame,
+                });
+                let (args, filter) = (
+                    self.all(&call.args)?,
+                    self.all(call.filter.as_deref())?.pop(),
+                );
+                ScalarKind::Aggregate(Box::new(Aggregate {
+                    name,
+                    args,
+                    distinct: call.distinct,
+                    filter,
+                    order: Vec::new(),
+                    over,
+                }))
+            }
+            Expr::AggregateFunction(_) | Expr::WindowFunction(_) => {
+                return Err("`ignore nulls` or `respect nulls`".to_owned());
+            }
+            Expr::Exists(exists) => negated(
+                exists.negated,
+                ScalarKind::Exists(inner(&exists.subquery.subquery)?),
+            ),
+            Expr::InSubquery(list) => negated(
+                list.negated,
+                ScalarKind::In(boxed(&list.expr)?, inner(&list.subquery.subquery)?),
+            ),
+            Expr::ScalarSubquery(query) => ScalarKind::Subquery(inner(&query.subquery)?),
+            Expr::SetComparison(_) => return Err("a comparison with `any` or `all`".to_owned()),
+            other => return Err(format!("the expression `{}`", other.human_display())),
+        };
+        Ok(Scalar {
+            ty,
+            can_fail: can_fail && !matches!(kind, ScalarKind::Literal(_)),
+            kind,
+        })
+    }
+}
+
+fn literal(value: &ScalarValue) -> Converted<ScalarKind> {
+    Ok(ScalarKind::Literal(match value {
+        _ if value.is_null() => None,
+        ScalarValue::IntervalMonthDayNano(Some(interval)) if interval.nanoseconds % 1000 == 0 => {
+            Some(format!(
+                "{} months {} days {} microseconds",
+                interval.months,
+                interval.days,
+                interval.nanoseconds / 1000
+            ))
+        }
+        ScalarValue::TimestampNanosecond(Some(nanos), _) if nanos % 1000 != 0 => {
+            return Err("a time with nanoseconds".to_owned());
+        }
+        _ if value.data_type().is_nested() => return Err("a constant list or struct".to_owned()),
+        _ if plain_type(&value.data_type()) == DataType::Interval => {
+            return Err("this interval".to_owned());
+        }
+        _ => Some(array_value_to_string(&value.to_array().map_err(failed)?, 0).map_err(failed)?),
+    }))
+}
+
+fn bound(bound: &WindowFrameBound) -> Converted<String> {
+    let (offset, side) = match bound {
+        WindowFrameBound::CurrentRow => return Ok("current row".to_owned()),
+        WindowFrameBound::Preceding(offset) => (offset, "preceding"),
+        WindowFrameBound::Following(offset) => (offset, "following"),
+    };
+    match literal(offset)? {
+        ScalarKind::Literal(None) => Ok(format!("unbounded {side}")),
+        ScalarKind::Literal(Some(text)) if offset.data_type().is_numeric() => {
+            Ok(format!("{text} {side}"))
+        }
+        ScalarKind::Literal(Some(text))
+            if plain_type(&offset.data_type()) == DataType::Interval =>
+        {
+            Ok(format!("interval '{text}' {side}"))
+        }
+        _ => Err("this frame of a window".to_owned()),
+    }
+}

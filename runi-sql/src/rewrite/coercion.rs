@@ -1,0 +1,403 @@
+//! Rules for operands of different types. They apply before DataFusion coerces types, which it would do differently in these cases:
+//!
+//! * To compare text with a number, it casts one side. This can fail or give a surprising result, so Runi requires an explicit cast.
+//! * To compare a float with a decimal such as `0.05`, it casts the *float* to `decimal(30, 15)`, which fails for large values and truncates
+//!   small ones. Runi casts the decimal to a float, as DataFusion does for arithmetic.
+//! * To compare a timestamp with a date or with text, it casts both to nanoseconds, which end in the year 2262, and drops the time zone.
+//!   Runi casts the other value to the type of the timestamp. `date_trunc` and the difference of a timestamp and a date get the same cast.
+//!   The same holds for the columns of a `union` or of a join with `using`.
+//! * To combine `uint64` with a signed integer, it converts both to decimals, so whole numbers would divide to fractions. Runi computes with
+//!   `int64`.
+//! * To extract a part of a difference of timestamps, it returns totals. Runi converts the difference to an interval before.
+//! * To compare intervals, it ignores that 24 hours are a day. Runi compares their lengths.
+//! * To add hours to a date, it drops them. Runi requires a cast to a timestamp.
+
+use super::right_values::{split_windows, with_equal_zeros, with_right_values};
+use crate::functions::durations::to_interval;
+use crate::functions::interval_length::length;
+use crate::functions::json;
+use crate::planner::{recompute_schemas, rewrite_expressions, visit_expressions};
+use arrow::datatypes::{DataType as ArrowType, IntervalUnit, TimeUnit};
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::{DFSchema, ExprSchema, Result, ScalarValue, not_impl_err, plan_err};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Union, cast,
+};
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// Functions whose arguments all have the same type.
+const UNIFORM: &[&str] = &["coalesce", "nullif", "greatest", "least", "nvl", "nvl2"];
+
+/// Applies the rules to an expression.
+///
+/// # Errors
+/// When the expression combines text with a number, or a date with hours.
+pub(crate) fn coerce_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    refuse_mixed_types(&expr, schema)?;
+    Ok(with_right_values(unify_operands(expr, schema)?.data, schema)?.data)
+}
+
+/// Applies the rules to all expressions of a plan.
+///
+/// # Errors
+/// When an expression combines text with a number, or a date with hours.
+pub(crate) fn coerce_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = unify_inputs(plan)?;
+    visit_expressions(&plan, refuse_mixed_types)?;
+    split_windows(rewrite_expressions(plan, |expr, schema| {
+        unify_operands(expr, schema)?.transform_data(|expr| with_right_values(expr, schema))
+    })?)
+}
+
+/// Applies the rules to the columns of a `union`, to pairs of columns that a join compares, and to the keys of a sort.
+fn unify_inputs(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = plan.transform_up_with_subqueries(|plan| match plan {
+        LogicalPlan::Union(union) => {
+            let timestamps: Vec<Option<ArrowType>> = (0..union.schema.fields().len())
+                .map(|index| {
+                    union
+                        .inputs
+                        .iter()
+                        .map(|input| input.schema().field(index).data_type())
+                        .find(is_timestamp)
+                        .cloned()
+                })
+                .collect();
+            let (mut inputs, mut changed) = (Vec::with_capacity(union.inputs.len()), false);
+            for input in &union.inputs {
+                let input = dates_to_timestamps(input, &timestamps)?;
+                changed |= input.transformed;
+                inputs.push(input.data);
+            }
+            let union = if changed {
+                Union::try_new_with_loose_types(inputs)?
+            } else {
+                union
+            };
+            Ok(Transformed::new_transformed(
+                LogicalPlan::Union(union),
+                changed,
+            ))
+        }
+        LogicalPlan::Join(mut join) if !join.on.is_empty() => {
+            let schema = merge_schema(&[&join.left, &join.right]);
+            let mut changed = false;
+            for (left, right) in &mut join.on {
+                changed |= unify(vec![left, right], &schema, true)?;
+            }
+            Ok(Transformed::new_transformed(
+                LogicalPlan::Join(join),
+                changed,
+            ))
+        }
+        LogicalPlan::Sort(mut sort) => {
+            let changed = with_equal_zeros(&mut sort.expr, sort.input.schema())?;
+            Ok(Transformed::new_transformed(
+                LogicalPlan::Sort(sort),
+                changed,
+            ))
+        }
+        LogicalPlan::Unnest(unnest) => {
+            json::refuse_unnest(&unnest).map(|()| Transformed::no(LogicalPlan::Unnest(unnest)))
+        }
+        other => Ok(Transformed::no(other)),
+    })?;
+    if plan.transformed {
+        recompute_schemas(plan.data)
+    } else {
+        Ok(plan.data)
+    }
+}
+
+fn is_timestamp(ty: &&ArrowType) -> bool {
+    matches!(ty, ArrowType::Timestamp(..))
+}
+
+/// Casts each date to the type in `timestamps`, if there is one for its column.
+fn dates_to_timestamps(
+    input: &Arc<LogicalPlan>,
+    timestamps: &[Option<ArrowType>],
+) -> Result<Transformed<Arc<LogicalPlan>>> {
+    let mut changed = false;
+    let columns: Vec<Expr> = std::iter::zip(input.schema().columns(), timestamps)
+        .map(|(column, timestamp)| match timestamp {
+            Some(timestamp)
+                if matches!(input.schema().data_type(&column), Ok(ArrowType::Date32)) =>
+            {
+                changed = true;
+                let name = column.name.clone();
+                cast(Expr::Column(column), timestamp.clone()).alias(name)
+            }
+            _ => Expr::Column(column),
+        })
+        .collect();
+    if !changed {
+        return Ok(Transformed::no(Arc::clone(input)));
+    }
+    let plan = LogicalPlanBuilder::from(Arc::clone(input))
+        .project(columns)?
+        .build()?;
+    Ok(Transformed::yes(Arc::new(plan)))
+}
+
+fn refuse_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
+    expr.apply(|expr| {
+        if let Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::Plus | Operator::Minus,
+            right,
+        }) = expr
+            && (adds_hours(left, right, schema)? || adds_hours(right, left, schema)?)
+        {
+            return not_impl_err!(
+                "a date has no hours; use `cast(… as timestamp)` before you add them"
+            );
+        }
+        let (op, operand, others): (&dyn Display, &Expr, Vec<&Expr>) = match expr {
+            Expr::BinaryExpr(binary)
+                if !matches!(
+                    binary.op,
+                    Operator::And | Operator::Or | Operator::StringConcat
+                ) =>
+            {
+                (&binary.op, &binary.left, vec![&binary.right])
+            }
+            Expr::Between(between) => {
+                (&"between", &between.expr, vec![&between.low, &between.high])
+            }
+            Expr::InList(list) => (&"in", &list.expr, list.list.iter().collect()),
+            Expr::Case(case) => {
+                let mut results = case
+                    .when_then_expr
+                    .iter()
+                    .map(|(_, then)| &**then)
+                    .chain(case.else_expr.as_deref());
+                let Some(first) = results.next() else {
+                    return Ok(TreeNodeRecursion::Continue);
+                };
+                (&"case", first, results.collect())
+            }
+            // Other expressions do not always ask for the type of their parts.
+            Expr::ScalarFunction(function)
+                if function.name() == "get_field"
+                    || json::Function::of(&function.func).is_some() =>
+            {
+                return expr.get_type(schema).map(|_| TreeNodeRecursion::Continue);
+            }
+            _ => return Ok(TreeNodeRecursion::Continue),
+        };
+        let left = operand.get_type(schema)?;
+        for other in others {
+            let right = other.get_type(schema)?;
+            if (left.is_string() && right.is_numeric()) || (left.is_numeric() && right.is_string())
+            {
+                return plan_err!(
+                    "`{op}` cannot be applied to {left} and {right}; add explicit type casts"
+                );
+            }
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(())
+}
+
+/// Whether `interval` has a part of a day, which a date would lose.
+fn adds_hours(date: &Expr, interval: &Expr, schema: &DFSchema) -> Result<bool> {
+    const DAY: i64 = 86_400_000_000_000;
+    let Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(interval)), _) = interval else {
+        return Ok(false);
+    };
+    Ok(interval.nanoseconds % DAY != 0 && date.get_type(schema)? == ArrowType::Date32)
+}
+
+/// Casts decimals and dates where they are compared or combined with floats and timestamps.
+fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let compare = |exprs: Vec<&mut Expr>| unify(exprs, schema, true);
+    let combine = |exprs: Vec<&mut Expr>| unify(exprs, schema, false);
+    let is_instant = |expr: &Expr| expr.get_type(schema).map(|ty| is_timestamp(&&ty));
+    expr.transform_up(|mut expr| {
+        let changed = match &mut expr {
+            Expr::BinaryExpr(binary) if is_comparison(binary.op) => {
+                compare(vec![&mut *binary.left, &mut *binary.right])?
+            }
+            Expr::BinaryExpr(binary)
+                if binary.op == Operator::Minus
+                    && (is_instant(&binary.left)? || is_instant(&binary.right)?) =>
+            {
+                combine(vec![&mut *binary.left, &mut *binary.right])?
+            }
+            Expr::BinaryExpr(binary) if is_arithmetic(binary.op) => {
+                sign(&mut binary.left, &mut binary.right, schema)?
+            }
+            cast @ (Expr::Cast(_) | Expr::TryCast(_)) => json::replace_cast(cast, schema)?,
+            Expr::Between(between) => compare(vec![
+                &mut *between.expr,
+                &mut *between.low,
+                &mut *between.high,
+            ])?,
+            Expr::InList(list) => compare(
+                std::iter::once(&mut *list.expr)
+                    .chain(&mut list.list)
+                    .collect(),
+            )?,
+            Expr::Case(case) => {
+                let results = case.when_then_expr.iter_mut().map(|(_, then)| &mut **then);
+                combine(results.chain(case.else_expr.as_deref_mut()).collect())?
+            }
+            Expr::ScalarFunction(function) if UNIFORM.contains(&function.name()) => {
+                combine(function.args.iter_mut().collect())?
+            }
+            Expr::ScalarFunction(function) if function.name() == "round" => {
+                type_digits(&mut function.args)
+            }
+            Expr::ScalarFunction(function) if function.name() == "date_trunc" => {
+                date_to_timestamp(&mut function.args, schema)?
+            }
+            Expr::ScalarFunction(function) if function.name() == "date_part" => {
+                difference_to_interval(&mut function.args, schema)?
+            }
+            _ => false,
+        };
+        Ok(if changed {
+            Transformed::yes(expr)
+        } else {
+            Transformed::no(expr)
+        })
+    })
+}
+
+pub(crate) fn is_comparison(op: Operator) -> bool {
+    use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
+    matches!(
+        op,
+        Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom
+    )
+}
+
+fn is_arithmetic(op: Operator) -> bool {
+    matches!(
+        op,
+        Operator::Plus | Operator::Minus | Operator::Multiply | Operator::Divide | Operator::Modulo
+    )
+}
+
+/// Casts `uint64` to `int64`, because DataFusion would compute with decimals, or without negative numbers. Returns whether it changed
+/// anything.
+fn sign(left: &mut Expr, right: &mut Expr, schema: &DFSchema) -> Result<bool> {
+    let types = (left.get_type(schema)?, right.get_type(schema)?);
+    if !types.0.is_integer() || !types.1.is_integer() {
+        return Ok(false);
+    }
+    let mut changed = false;
+    for (expr, ty) in [(left, types.0), (right, types.1)] {
+        if ty == ArrowType::UInt64 {
+            changed = true;
+            *expr = cast(std::mem::take(expr), ArrowType::Int64);
+        }
+    }
+    Ok(changed)
+}
+
+/// If there are both floats and decimals, casts the decimals to floats. If there is a timestamp, casts dates to its type, and also texts if
+/// the expressions are compared. Returns whether it changed anything.
+fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, compared: bool) -> Result<bool> {
+    let types = exprs
+        .iter()
+        .map(|expr| expr.get_type(schema))
+        .collect::<Result<Vec<_>>>()?;
+    if compared && are_intervals(&types) {
+        for (expr, ty) in exprs.iter_mut().zip(&types).filter(|(_, ty)| !ty.is_null()) {
+            let interval = std::mem::take(&mut **expr);
+            **expr = length(if ty.is_string() {
+                cast(interval, ArrowType::Interval(IntervalUnit::MonthDayNano))
+            } else {
+                interval
+            });
+        }
+        return Ok(true);
+    }
+    let Some(wanted) = types
+        .iter()
+        .find(|ty| ty.is_floating() || matches!(ty, ArrowType::Timestamp(..)))
+    else {
+        return Ok(false);
+    };
+    let is_other = |ty: &ArrowType| match wanted {
+        ArrowType::Timestamp(..) => {
+            matches!(ty, ArrowType::Date32 | ArrowType::Date64) || compared && ty.is_string()
+        }
+        _ => ty.is_decimal(),
+    };
+    let wanted = if wanted.is_floating() {
+        &ArrowType::Float64
+    } else {
+        wanted
+    };
+    let mut changed = false;
+    for (expr, _) in exprs.iter_mut().zip(&types).filter(|(_, ty)| is_other(ty)) {
+        changed = true;
+        **expr = match std::mem::take(&mut **expr) {
+            Expr::Literal(value, metadata) if wanted.is_floating() => {
+                Expr::Literal(value.cast_to(wanted)?, metadata)
+            }
+            other => cast(other, wanted.clone()),
+        };
+    }
+    Ok(changed)
+}
+
+/// Whether these are types of intervals, or of values that can be compared with one.
+fn are_intervals(types: &[ArrowType]) -> bool {
+    let is_comparable = |ty: &ArrowType| {
+        matches!(
+            ty,
+            ArrowType::Interval(_) | ArrowType::Duration(_) | ArrowType::Null
+        ) || ty.is_string()
+    };
+    types.iter().any(|ty| matches!(ty, ArrowType::Interval(_))) && types.iter().all(is_comparable)
+}
+
+/// Converts the difference in `extract(hour from t2 - t1)` to an interval. Returns whether it changed anything.
+fn difference_to_interval(args: &mut [Expr], schema: &DFSchema) -> Result<bool> {
+    let Some(difference) = args.get_mut(1) else {
+        return Ok(false);
+    };
+    if !matches!(difference.get_type(schema)?, ArrowType::Duration(_)) {
+        return Ok(false);
+    }
+    *difference = to_interval(std::mem::take(difference));
+    Ok(true)
+}
+
+/// Casts the date in `date_trunc('month', day)` to a timestamp. Returns whether it changed anything.
+fn date_to_timestamp(args: &mut [Expr], schema: &DFSchema) -> Result<bool> {
+    let Some(date) = args.get_mut(1) else {
+        return Ok(false);
+    };
+    if date.get_type(schema)? != ArrowType::Date32 {
+        return Ok(false);
+    }
+    *date = cast(
+        std::mem::take(date),
+        ArrowType::Timestamp(TimeUnit::Microsecond, None),
+    );
+    Ok(true)
+}
+
+/// Gives the digits in `round(x, 1)` the type that the function wants. The type of its result depends on them, and DataFusion would hide
+/// them in a cast. Returns whether it changed anything.
+fn type_digits(args: &mut [Expr]) -> bool {
+    let Some(Expr::Literal(digits, _)) = args.get_mut(1) else {
+        return false;
+    };
+    if !digits.data_type().is_integer() || digits.data_type() == ArrowType::Int32 {
+        return false;
+    }
+    let Ok(typed) = digits.cast_to(&ArrowType::Int32) else {
+        return false;
+    };
+    *digits = typed;
+    true
+}

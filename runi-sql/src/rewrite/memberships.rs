@@ -1,0 +1,434 @@
+//! `in (select …)`, `any`, `all` and `exists` in conditions, with the meaning that SQL gives to null.
+//!
+//! DataFusion executes them as joins, which know only whether a row was found. That is wrong if a condition is negated: `x not in (…)` is
+//! null if the list contains a null, and so is `x <> all (…)`. So each condition is rewritten to parts for which a join is exact.
+//!
+//! DataFusion has no such joins for selected columns, so these count the matching rows instead.
+
+use crate::messages::{CORRELATED, USE_JOIN, refused};
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{Column, DFSchema, ExprSchema, Result};
+use datafusion::functions_aggregate::count::count_all;
+use datafusion::functions_aggregate::expr_fn::{max, min};
+use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::simplify::SimplifyContext;
+use datafusion::logical_expr::utils::{conjunction, disjunction};
+use datafusion::logical_expr::{
+    Aggregate, BinaryExpr, Case, Expr, ExprSchemable, Filter, LogicalPlan, LogicalPlanBuilder,
+    Operator, Projection, Subquery, lit, not,
+};
+use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use std::sync::Arc;
+
+/// Rewrites the conditions and selected columns that contain a sub-query. Runs after type coercion.
+pub(crate) fn rewrite_memberships(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = plan.transform_up_with_subqueries(|plan| match plan {
+        LogicalPlan::Filter(filter) if has_subquery(&filter.predicate) => {
+            let schema = Arc::clone(filter.input.schema());
+            let predicate = Truth {
+                schema: &schema,
+                counts: false,
+            }
+            .of(filter.predicate, true, true)?;
+            Ok(Transformed::yes(LogicalPlan::Filter(Filter::try_new(
+                predicate,
+                filter.input,
+            )?)))
+        }
+        LogicalPlan::Projection(projection) if projection.expr.iter().any(has_subquery) => {
+            let schema = Arc::clone(projection.input.schema());
+            let names = NamePreserver::new_for_projection();
+            let columns = projection.expr.into_iter().map(|expr| {
+                let name = names.save(&expr);
+                Ok(name.restore(
+                    Truth {
+                        schema: &schema,
+                        counts: true,
+                    }
+                    .with_null(expr)?,
+                ))
+            });
+            let columns = columns.collect::<Result<_>>()?;
+            Ok(Transformed::yes(LogicalPlan::Projection(
+                Projection::try_new(columns, projection.input)?,
+            )))
+        }
+        other => Ok(Transformed::no(other)),
+    })?;
+    Ok(plan.data)
+}
+
+fn has_subquery(expr: &Expr) -> bool {
+    expr.exists(|expr| {
+        Ok(matches!(
+            expr,
+            Expr::InSubquery(_) | Expr::SetComparison(_) | Expr::Exists(_)
+        ))
+    })
+    .unwrap_or(true)
+}
+
+/// Rewrites conditions over the rows of a schema.
+struct Truth<'a> {
+    schema: &'a DFSchema,
+    /// Whether to count rows instead of asking whether they exist.
+    counts: bool,
+}
+
+impl Truth<'_> {
+    /// A condition that is true exactly if `expr` has this value. `alone` means that the whole filter is a chain of `and` with it.
+    fn of(&self, expr: Expr, value: bool, alone: bool) -> Result<Expr> {
+        if !has_subquery(&expr) {
+            return Ok(if value { expr } else { not(expr) });
+        }
+        match expr {
+            Expr::Not(inner) => self.of(*inner, !value, alone),
+            Expr::IsTrue(inner) if value => self.of(*inner, true, alone),
+            Expr::IsFalse(inner) if value => self.of(*inner, false, alone),
+            Expr::BinaryExpr(BinaryExpr {
+                left,
+                op: op @ (Operator::And | Operator::Or),
+                right,
+            }) => {
+                // `and` is false if one side is false.
+                let op = if (op == Operator::And) == value {
+                    Operator::And
+                } else {
+                    Operator::Or
+                };
+                let alone = alone && op == Operator::And;
+                Ok(binary(
+                    self.of(*left, value, alone)?,
+                    op,
+                    self.of(*right, value, alone)?,
+                ))
+            }
+            Expr::Exists(Exists { subquery, negated })
+                if is_correlated(&subquery) && has_one_row(&subquery.subquery) =>
+            {
+                Ok(lit(negated != value))
+            }
+            Expr::Exists(Exists { subquery, negated }) => {
+                refuse_lost_rows(&subquery)?;
+                self.exists(&subquery, None, negated != value)
+            }
+            Expr::InSubquery(InSubquery {
+                expr,
+                subquery,
+                negated,
+            }) => self.any(*expr, Operator::Eq, subquery, negated != value, alone),
+            Expr::SetComparison(SetComparison {
+                expr,
+                subquery,
+                op,
+                quantifier,
+            }) => match (quantifier, op.negate()) {
+                (SetQuantifier::Any, _) => self.any(*expr, op, subquery, value, alone),
+                // `x < all (…)` is the opposite of `x >= any (…)`.
+                (SetQuantifier::All, Some(op)) => self.any(*expr, op, subquery, !value, alone),
+                (SetQuantifier::All, None) => refused(
+                    format!("`{op}` cannot be used with `all`"),
+                    "write `not exists (…)` with the opposite condition",
+                ),
+            },
+            other => {
+                let other = other
+                    .map_children(|part| Ok(Transformed::yes(self.with_null(part)?)))?
+                    .data;
+                Ok(if value { other } else { not(other) })
+            }
+        }
+    }
+
+    /// Rewrites an expression that is not a condition itself, so that null must be distinguished from false.
+    fn with_null(&self, expr: Expr) -> Result<Expr> {
+        match &expr {
+            Expr::InSubquery(InSubquery {
+                expr: x, subquery, ..
+            })
+            | Expr::SetComparison(SetComparison {
+                expr: x, subquery, ..
+            }) if !x.nullable(self.schema)?
+                && !subquery.subquery.schema().field(0).is_nullable() =>
+            {
+                self.of(expr, true, false)
+            }
+            Expr::InSubquery(_) | Expr::SetComparison(_) => {
+                let is = |value| -> Result<_> {
+                    Ok((
+                        Box::new(self.of(expr.clone(), value, false)?),
+                        Box::new(lit(value)),
+                    ))
+                };
+                Ok(Expr::Case(Case::new(
+                    None,
+                    vec![is(true)?, is(false)?],
+                    None,
+                )))
+            }
+            Expr::Exists(_) => self.of(expr, true, false),
+            _ => Ok(expr
+                .map_children(|part| Ok(Transformed::yes(self.with_null(part)?)))?
+                .data),
+        }
+    }
+
+    /// Whether `x op any (subquery)` has this value.
+    fn any(
+        &self,
+        x: Expr,
+        op: Operator,
+        subquery: Subquery,
+        value: bool,
+        alone: bool,
+    ) -> Result<Expr> {
+        let subquery = with_named_cast(subquery)?;
+        let correlated = is_correlated(&subquery);
+        if correlated && has_one_row(&subquery.subquery) {
+            let comparison = binary(x, op, Expr::ScalarSubquery(subquery));
+            return Ok(if value { comparison } else { not(comparison) });
+        }
+        refuse_lost_rows(&subquery)?;
+        // In these cases, DataFusion has a join that is exact.
+        if op == Operator::Eq
+            && !self.counts
+            && (value || alone && !correlated && !self.is_constant(&x))
+        {
+            return Ok(Expr::InSubquery(InSubquery {
+                expr: Box::new(x),
+                subquery,
+                negated: !value,
+            }));
+        }
+        if self.counts && !correlated && op != Operator::Eq {
+            return self.any_extreme(&x, op, &subquery, value);
+        }
+        if x.contains_outer() || correlated && has_limit(&subquery.subquery)? {
+            return refused(CORRELATED, USE_JOIN);
+        }
+        let subquery = renamed(subquery)?;
+        let item = Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0)));
+        let comparison = binary(self.outer(x.clone())?, op, item.clone());
+        if value {
+            return self.exists(&subquery, Some(comparison), true);
+        }
+        if op != Operator::Eq {
+            return self.exists(
+                &subquery,
+                Some(Expr::IsNotFalse(Box::new(comparison))),
+                false,
+            );
+        }
+        // Three joins with equal keys are much faster than one without.
+        let mut parts = vec![self.exists(&subquery, Some(comparison), false)?];
+        if item.nullable(subquery.subquery.schema())? {
+            parts.push(self.exists(&subquery, Some(item.is_null()), false)?);
+        }
+        if x.nullable(self.schema)? {
+            parts.push(binary(
+                x.is_not_null(),
+                Operator::Or,
+                self.exists(&subquery, None, false)?,
+            ));
+        }
+        Ok(conjunction(parts).unwrap_or_else(|| lit(true)))
+    }
+
+    /// Whether `x` has the same value in all rows. DataFusion's join for `x not in (…)` then has no key, and overlooks nulls in the list.
+    fn is_constant(&self, x: &Expr) -> bool {
+        let context = SimplifyContext::builder()
+            .with_schema(Arc::new(self.schema.clone()))
+            .build();
+        let simple = ExprSimplifier::new(context).simplify(x.clone());
+        !x.contains_outer() && simple.is_ok_and(|simple| simple.column_refs().is_empty())
+    }
+
+    /// [`Truth::any`] for an inequality. The least and the greatest item decide, so the subquery needs no column of the outer query.
+    fn any_extreme(
+        &self,
+        x: &Expr,
+        op: Operator,
+        subquery: &Subquery,
+        value: bool,
+    ) -> Result<Expr> {
+        let item = || Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0)));
+        let extremes = match op {
+            Operator::Lt | Operator::LtEq => vec![max(item())],
+            Operator::Gt | Operator::GtEq => vec![min(item())],
+            _ => vec![min(item()), max(item())],
+        };
+        let comparisons = extremes.into_iter().map(|extreme| {
+            let plan = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery))
+                .aggregate(Vec::<Expr>::new(), [extreme])?
+                .build()?;
+            let extreme = Subquery {
+                subquery: Arc::new(plan),
+                ..subquery.clone()
+            };
+            Ok(binary(x.clone(), op, Expr::ScalarSubquery(extreme)))
+        });
+        let any =
+            disjunction(comparisons.collect::<Result<Vec<_>>>()?).unwrap_or_else(|| lit(false));
+        if value {
+            return Ok(any);
+        }
+        // All comparisons are false, and not null.
+        let none = binary(not(any), Operator::Or, self.exists(subquery, None, false)?);
+        Ok(binary(
+            none,
+            Operator::And,
+            self.exists(subquery, Some(item().is_null()), false)?,
+        ))
+    }
+
+    /// Whether the subquery has a row that satisfies the condition, or has none if `value` is false.
+    fn exists(&self, subquery: &Subquery, condition: Option<Expr>, value: bool) -> Result<Expr> {
+        let mut plan = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery));
+        if let Some(condition) = condition {
+            plan = plan.filter(condition)?;
+        }
+        if self.counts {
+            plan = plan.aggregate(Vec::<Expr>::new(), vec![count_all()])?;
+        }
+        let plan = Arc::new(plan.build()?);
+        let subquery = Subquery {
+            outer_ref_columns: plan.all_out_ref_exprs(),
+            subquery: plan,
+            spans: subquery.spans.clone(),
+        };
+        Ok(if self.counts {
+            binary(
+                Expr::ScalarSubquery(subquery),
+                if value { Operator::Gt } else { Operator::Eq },
+                lit(0_i64),
+            )
+        } else {
+            Expr::Exists(Exists {
+                subquery,
+                negated: !value,
+            })
+        })
+    }
+
+    /// The expression as a subquery sees it.
+    fn outer(&self, expr: Expr) -> Result<Expr> {
+        let expr = expr.transform_up(|expr| match expr {
+            Expr::Column(column) => {
+                let field = Arc::clone(self.schema.field_from_column(&column)?);
+                Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
+            }
+            other => Ok(Transformed::no(other)),
+        })?;
+        Ok(expr.data)
+    }
+}
+
+fn binary(left: Expr, op: Operator, right: Expr) -> Expr {
+    Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(right)))
+}
+
+fn is_correlated(subquery: &Subquery) -> bool {
+    !subquery.outer_ref_columns.is_empty()
+}
+
+/// Whether a plan always returns one row, because it aggregates without groups. As a join, it would return no row for an empty group.
+fn has_one_row(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Projection(projection) => has_one_row(&projection.input),
+        LogicalPlan::SubqueryAlias(alias) => has_one_row(&alias.input),
+        LogicalPlan::Aggregate(Aggregate { group_expr, .. }) => group_expr.is_empty(),
+        _ => false,
+    }
+}
+
+/// Gives the column of a subquery another name if it is a cast. DataFusion also selects the columns of its conditions, and `cast(a as int)` has
+/// the same name as `a`.
+fn with_named_cast(subquery: Subquery) -> Result<Subquery> {
+    let LogicalPlan::Projection(Projection { expr, input, .. }) = &*subquery.subquery else {
+        return Ok(subquery);
+    };
+    let [cast @ Expr::Cast(_)] = expr.as_slice() else {
+        return Ok(subquery);
+    };
+    let plan = Projection::try_new(vec![cast.clone().alias("member")], Arc::clone(input))?;
+    Ok(Subquery {
+        subquery: Arc::new(LogicalPlan::Projection(plan)),
+        ..subquery
+    })
+}
+
+/// Gives the column of a subquery another name, because its table may also be in the outer query.
+fn renamed(subquery: Subquery) -> Result<Subquery> {
+    let column =
+        Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0))).alias("member");
+    let mut plan = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery)).project([column])?;
+    if !is_correlated(&subquery) {
+        plan = plan.alias("members")?;
+    }
+    Ok(Subquery {
+        subquery: Arc::new(plan.build()?),
+        ..subquery
+    })
+}
+
+/// Rejects correlated subqueries with an `offset`, or with a condition about a total: a join would ignore the `offset`, and would not
+/// aggregate an empty group.
+fn refuse_lost_rows(subquery: &Subquery) -> Result<()> {
+    let loses_rows = |plan: &LogicalPlan| {
+        Ok(match plan {
+            LogicalPlan::Limit(limit) => limit.skip.is_some(),
+            LogicalPlan::Aggregate(Aggregate {
+                input, group_expr, ..
+            }) => {
+                let has_total = group_expr
+                    .iter()
+                    .all(|expr| matches!(expr, Expr::GroupingSet(_)));
+                has_total && !input.all_out_ref_exprs().is_empty()
+            }
+            _ => false,
+        })
+    };
+    if is_correlated(subquery) && subquery.subquery.exists(loses_rows)? {
+        return refused(CORRELATED, USE_JOIN);
+    }
+    Ok(())
+}
+
+fn has_limit(plan: &LogicalPlan) -> Result<bool> {
+    plan.exists(|plan| Ok(matches!(plan, LogicalPlan::Limit(_))))
+}
+
+/// For a condition with a subquery that is left in an optimized plan: why it cannot run, and what to write instead.
+pub(crate) fn left_membership(
+    expr: &Expr,
+    plan: &LogicalPlan,
+) -> Option<(&'static str, &'static str)> {
+    let (Expr::Exists(Exists { subquery, .. })
+    | Expr::InSubquery(InSubquery { subquery, .. })
+    | Expr::SetComparison(SetComparison { subquery, .. })) = expr
+    else {
+        return None;
+    };
+    let has_union = || {
+        subquery
+            .subquery
+            .exists(|plan| Ok(matches!(plan, LogicalPlan::Union(_))))
+            .unwrap_or(false)
+    };
+    Some(if is_correlated(subquery) && has_union() {
+        (
+            "a subquery with `union` cannot read the outer row",
+            "write a subquery for each part of the `union`, and combine them with `or`",
+        )
+    } else if is_correlated(subquery)
+        && matches!(plan, LogicalPlan::Filter(_) | LogicalPlan::Projection(_))
+    {
+        (CORRELATED, USE_JOIN)
+    } else {
+        (
+            "`exists` and `in (select …)` are allowed only in `where`, in `having` and among the selected columns",
+            "select it as a column in a subquery, and use this column in the outer `select`",
+        )
+    })
+}

@@ -1,0 +1,17 @@
+//! Changes logical plans that DataFusion would reject, or answer wrongly.
+
+pub(crate) mod coercion;
+pub(crate) mod guarded;
+pub(crate) mod guarded_joins;
+pub(crate) mod lifted;
+pub(crate) mod literals;
+pub(crate) mod memberships;
+mod nested_order;
+pub(crate) mod outer_types;
+pub(crate) mod plan_rule;
+mod range_offsets;
+mod repeated_windows;
+mod right_values;
+pub(crate) mod set_operations;
+pub(crate) mod small_groups;
+pub(crate) mod truth_tests;
