@@ -533,7 +533,6 @@ def test_writes_all_formats(kafka):
 
 
 def test_init_from_topics(kafka, avro_topic, protobuf_topic):
-    kafka.registry.authorization, kafka.root = None, kafka.directory
     kafka.send("plain", *(json.dumps({"id": number}) for number in range(30)))
     recursive = {
         "type": "record",
@@ -544,6 +543,7 @@ def test_init_from_topics(kafka, avro_topic, protobuf_topic):
     packed = 'syntax = "proto3"; import "google/protobuf/any.proto"; message Row { google.protobuf.Any any = 1; }'
     kafka.send("packed", kafka.register("packed", "PROTOBUF", packed) + b"\0")
 
+    kafka.registry.authorization, kafka.root = None, kafka.directory
     assert "5 topics" in kafka.run(
         "init", "new", "--from", f"kafka://{kafka.brokers}", f"http://{kafka.host}"
     )
