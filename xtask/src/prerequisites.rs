@@ -24,8 +24,8 @@ const SYSTEM_PACKAGES: &[(&str, &str, &str)] = &[
     ("initdb", "postgresql", POSTGRES_CHECKS),
     ("ip", "iproute2", "test"),
     ("make", "make", "*"),
-    ("mariadb", "mariadb-client", "databases streams"),
-    ("mariadbd", "mariadb-server", "databases streams"),
+    ("mariadb", "mariadb-client", "smoke databases streams"),
+    ("mariadbd", "mariadb-server", "smoke databases streams"),
     ("node", "nodejs", "test"),
     ("npm", "npm", NODE_CHECKS),
     ("openssl", "openssl", "*"),
@@ -41,7 +41,7 @@ const SYSTEM_PACKAGES: &[(&str, &str, &str)] = &[
     ("skopeo", "skopeo", "artifacts"),
 ];
 
-const CARGO_TOOLS: &[(&str, &str)] = &[("cargo-deny", "0.19.0"), ("cargo-fuzz", "0.13.1")];
+const CARGO_TOOLS: &[(&str, &str)] = &[("cargo-deny", "0.19.0"), ("cargo-fuzz", "0.13.2")];
 const UV: &str = "uv==0.13.15";
 const WASM_TARGET: &str = "wasm32-unknown-unknown";
 

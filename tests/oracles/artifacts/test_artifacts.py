@@ -132,6 +132,7 @@ def test_sigstore_accepts_the_signatures(artifact, node_modules):
     assert len(bundles) == 2, bundles
     done = run("node", HERE / "verify.mjs", artifact.public, *bundles)
     assert done.returncode == 0, done.stderr
+
     digest = artifact.index["manifests"][0]["digest"].removeprefix("sha256:")
     statements = [json.loads(line) for line in done.stdout.splitlines()]
     assert all(
@@ -142,6 +143,7 @@ def test_sigstore_accepts_the_signatures(artifact, node_modules):
         "https://slsa.dev/provenance/v1",
         "https://in-toto.io/attestation/test-result/v0.1",
     }
+
     other = artifact.directory / "other.pem"
     succeed(
         "openssl",
@@ -158,6 +160,7 @@ def test_sigstore_accepts_the_signatures(artifact, node_modules):
     )
     done = run("node", HERE / "verify.mjs", wrong, bundles[0])
     assert done.returncode != 0 and "SIGNATURE_ERROR" in done.stderr, done.stderr
+
     for part in ("payload", "sig"):
         broken = json.loads(bundles[0].read_text())
         envelope = broken["dsseEnvelope"]
@@ -240,12 +243,14 @@ def test_validators_accept_the_sboms(artifact):
         )
         is not None
     )
+
     spdx = artifact.directory / "sbom.spdx.json"
     spdx.write_text(artifact.runi("artifact", "sbom", "export", "--format", "spdx"))
     programs = Path(sys.executable).parent
     done = run(programs / "pyspdxtools", "-i", spdx)
     assert done.returncode == 0, done.stdout + done.stderr
     succeed(programs / "ntia-checker", spdx)
+
     # A small file is enough to show that they can refuse one.
     broken = json.loads(spdx.read_text())
     broken["packages"] = broken["packages"][:1]
@@ -313,6 +318,7 @@ def test_a_real_registry_keeps_everything(artifact):
 def test_each_kind_of_login_works_with_tls(artifact):
     if sys.platform != "linux":
         pytest.skip("only Linux takes certificates from SSL_CERT_FILE")
+
     directory = artifact.directory / "tls"
     directory.mkdir()
     authority, server, users, helper = (
@@ -322,11 +328,13 @@ def test_each_kind_of_login_works_with_tls(artifact):
     issuer = trustme.CA()
     issuer.cert_pem.write_to_path(authority)
     issuer.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(server)
+
     users.write_bytes(b"ann:" + bcrypt.hashpw(b"secret", bcrypt.gensalt(4)))
     helper.write_text(
         """#!/bin/sh\ncat > /dev/null\necho '{"Username": "ann", "Secret": "secret"}'\n"""
     )
     helper.chmod(0o755)
+
     tls = {"tls": {"certificate": str(server), "key": str(server)}}
     with registry(
         directory, tls, auth={"htpasswd": {"realm": "tests", "path": str(users)}}
@@ -394,6 +402,7 @@ def test_a_key_of_openssl_signs_from_a_variable(artifact):
         key,
     )
     succeed("openssl", "pkey", "-in", key, "-pubout", "-out", public)
+
     variable = {"RUNI_SIGNING_KEY": key.read_text()}
     assert (
         "E1104"
@@ -401,6 +410,7 @@ def test_a_key_of_openssl_signs_from_a_variable(artifact):
             "-C", workspace, "artifact", "sign", environment=variable
         ).stderr
     )
+
     artifact.runi("-C", workspace, "artifact", "keys", "trust", "ci", public)
     artifact.runi(
         "-C", workspace, "artifact", "sign", "registry/orders", environment=variable
@@ -495,6 +505,7 @@ def test_a_workflow_signs_with_its_identity(artifact, node_modules):
     manifest = artifact.workspace / "Runi.toml"
     workflow = "acme/orders/release.yml@refs/"
     identity = "https://github.com/acme/orders/.github/workflows/release.yml@refs/"
+
     try:
         address = server.stdout.readline().strip()
 

@@ -303,6 +303,7 @@ def test_contracts_and_masks(follower, tmp_path):
         "contracts/hashed.contract",
         "Contract: Hashed\n  @key(id, duplicates=keep_last)\n  id string @required @mask(hash)\n  amount int64\n",
     )
+
     workspace.catch_up()
     sql(
         "update shop.orders set amount = -amount where id < 3; update shop.orders set amount = 8 where id = 3"
@@ -310,6 +311,7 @@ def test_contracts_and_masks(follower, tmp_path):
     workspace.catch_up()
     sql("delete from shop.orders where id in (1, 3)")
     workspace.catch_up()
+
     assert delta(tmp_path / "out/invalid").num_rows == 2
     [row] = delta(tmp_path / "out/hashed").to_pylist()
     assert row["amount"] == 1 and len(row["id"]) > 16, row
@@ -399,8 +401,10 @@ def test_every_type(follower, tmp_path):
     rows = lambda: sorted(
         delta(tmp_path / "out/orders").to_pylist(), key=lambda row: row["id"]
     )
+
     workspace.run("run")
     before = rows()
+
     sql("update shop.orders set id = id + 10")
     assert "read again" not in workspace.run("run")
     assert len(before) == 2 and rows() == [
@@ -423,16 +427,19 @@ def test_changed_tables(follower, tmp_path):
     )
     workspace = follower(tmp_path)
     workspace.catch_up()
+
     sql(
         "alter table shop.orders attach partition shop.high for values from (10) to (10000)"
     )
     workspace.catch_up(reloads="partitions")
+
     sql(
         "update shop.orders set id = 12 where id = 1; alter table shop.orders add extra int default 7; update shop.orders set amount = 6"
     )
     assert "`extra` is not in the contract" in workspace.catch_up()
     workspace.write("contracts/orders.contract", contracts(f"{FIELDS}\n  extra int64"))
     workspace.catch_up(reloads="a contract has changed", columns="id, extra")
+
     for change, why in [
         ("truncate shop.low", "truncated"),
         ("alter table shop.orders alter amount type int using amount * 2", "columns"),
@@ -447,10 +454,12 @@ def test_changed_tables(follower, tmp_path):
     ]:
         sql(change)
         workspace.catch_up("--memory", "16MB", reloads=why)
+
     # Together they are too large for one batch.
     for state in "abc":
         sql(f"update shop.orders set state = '{state}' where id % 5 = {ord(state) % 5}")
     assert workspace.catch_up("--memory", "16MB").count("read so far") > 1
+
     sql("delete from shop.orders where id > 20; alter table shop.orders drop state")
     assert "required field `state` is missing" in workspace.run("run", exit=1)
 

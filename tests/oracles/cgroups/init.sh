@@ -42,11 +42,11 @@ eventually() {
     sleep 1
   done
   echo "waited in vain for: $*"
-  "${user[@]}" ps
+  "${user[@]}" runs ps
   return 1
 }
 has() { grep --quiet --extended-regexp "$2" $groups/service/runi/*-1-0/"$1"; }
-shows() { "${user[@]}" ps | grep "$1"; }
+shows() { "${user[@]}" runs ps | grep "$1"; }
 eventually test -e /tmp/home/.local/state/runi/clusters/local.json
 "${user[@]}" apply
 eventually has cpu.stat "^nr_throttled [1-9][0-9]"

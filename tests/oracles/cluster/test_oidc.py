@@ -75,7 +75,9 @@ def test_login_refresh_and_revocation(runi, admin, issuer, tmp_path, flow):
     ada = Workspace(
         runi, tmp_path, env={"XDG_STATE_HOME": f"{tmp_path}/ada", "NO_COLOR": "1"}
     )
-    login = admin.stdout("auth", "trust", issuer, "--client-id", "runi").split()[1:]
+    login = admin.stdout(
+        "cluster", "auth", "trust", issuer, "--client-id", "runi"
+    ).split()[1:]
 
     process = ada.start(*login, *flow)
     prompt = process.stderr.readline()
@@ -93,6 +95,6 @@ def test_login_refresh_and_revocation(runi, admin, issuer, tmp_path, flow):
         known["token"],
     )
 
-    assert issuer in admin.stdout("auth", "list")
+    assert issuer in admin.stdout("cluster", "auth", "list")
     admin.run("cluster", "auth", "trust", "--undo", issuer)
     ada.run("cluster", "status", exit=4)

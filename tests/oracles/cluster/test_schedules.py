@@ -4,7 +4,7 @@ The scheduler's unit tests replay these months, which span daylight saving trans
 """
 
 import json
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import takewhile
 from zoneinfo import ZoneInfo, reset_tzpath
 
@@ -35,10 +35,7 @@ def times(pattern, zone, start, end):
     if "*" not in minute + hour:
         return takewhile(
             lambda time: time <= end,
-            (
-                time.astimezone(timezone.utc)
-                for time in CronSim(pattern, start.astimezone(zone))
-            ),
+            (time.astimezone(UTC) for time in CronSim(pattern, start.astimezone(zone))),
         )
     # These patterns follow the clock. With a zone, cronsim loses times after a change at midnight or by half an hour, so it gets none.
     on_the_wall = lambda time: time.astimezone(zone).replace(tzinfo=None)
@@ -54,7 +51,7 @@ def times(pattern, zone, start, end):
 
 
 def case(pattern, zone, first_day):
-    start = datetime.fromisoformat(first_day).replace(tzinfo=timezone.utc)
+    start = datetime.fromisoformat(first_day).replace(tzinfo=UTC)
     minutes = [
         (time - start) // timedelta(minutes=1)
         for time in times(pattern, ZoneInfo(zone), start, start + timedelta(days=DAYS))

@@ -6,6 +6,7 @@ import subprocess
 import time
 
 import pytest
+
 from support.workspace import PSQL, manifest, sql
 
 pytestmark = pytest.mark.fast

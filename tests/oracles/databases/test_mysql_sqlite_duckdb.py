@@ -83,6 +83,7 @@ def test_every_type(workspace):
         "extra": {"b": [2**70, None], "a": "1"},
         "extras": {"k": "1", "l": [1]},
     }
+
     draw = random.Random(1)
     rows = [full, {"id": 0}, {"id": 1, "name": "", "raw": "", "tags": [], "extra": "1"}]
     rows += [
@@ -93,6 +94,7 @@ def test_every_type(workspace):
         }
         for at in range(2, 2000)
     ]
+
     write = (
         sinks("every", "contract=Every")
         + '  @sink(type=json, path="out/expected.jsonl", contract=Every)\n'
@@ -102,6 +104,7 @@ def test_every_type(workspace):
     ) + readers("every", "Every")
     workspace.write_all(files(contract("Every", fields, "@key(id)"), scenarios))
     workspace.write("in.jsonl", "".join(json.dumps(row) + "\n" for row in rows))
+
     workspace.run("run")
     assert len(lines(workspace, "expected")) == len(rows)
     for system in SYSTEMS:
@@ -110,6 +113,7 @@ def test_every_type(workspace):
             lines(workspace, system)[:3],
             lines(workspace, f"bad-{system}")[:3],
         )
+
     query = "select id, big, wide, hex(raw), day, substr(cast(paris as char), 1, 19) from every where tiny < 0"
     workspace.expect(
         query,
@@ -144,6 +148,7 @@ def test_modes(workspace):
             scenario("Load", 'type=csv, path="in.csv", contract=Change', write),
         )
     )
+
     loose = {
         "mysql": "varchar(9) collate latin1_swedish_ci",
         "sqlite": "text collate nocase",
@@ -156,6 +161,7 @@ def test_modes(workspace):
             system,
             f"create table foreign_made (symbol {loose[system]}, tier int {check})",
         )
+
     draw, added, tiers, merged = random.Random(2), [], [], {}
     times = draw.sample(range(10, 60), 15)
     for _ in range(3):
@@ -219,6 +225,7 @@ def test_checkpoints(workspace):
         for a, b in pairs
     )
     workspace.write_all(files(event, scenarios))
+
     for system, ty in zip(SYSTEMS, ["datetime", "text", "timestamptz"]):
         rows = "(1, '2026-01-01 10:00:00'), (2, '2026-01-09 10:00:00')"
         workspace.sql(
@@ -226,6 +233,7 @@ def test_checkpoints(workspace):
             f"create table events (id int primary key, seen {ty}); insert into events values {rows}",
         )
     workspace.run("run")
+
     for system in SYSTEMS:
         # As a text, it is before the last one.
         later = (
@@ -239,10 +247,12 @@ def test_checkpoints(workspace):
     )
     workspace.expect("select id from copied order by id", ["1", "2", "3"])
     assert all(record["inputs"][0]["rows"] < 3 for record in records["runs"]), records
+
     for system in SYSTEMS:
         workspace.sql(system, "drop table copied")
     workspace.run("run")
     workspace.expect("select id from copied order by id", ["1", "2", "3"])
+
     for system in SYSTEMS:
         workspace.sql(system, "drop table copied; create table copied (id bigint)")
     workspace.run("run")
@@ -276,6 +286,7 @@ def test_foreign_keys(workspace):
         ["mysql", "sqlite"],
     )
     workspace.write_all(files(keyed, "", **{"in.csv": "id,amount\n1,5\n"}))
+
     for system in systems:
         workspace.sql(
             system,
@@ -288,6 +299,7 @@ def test_foreign_keys(workspace):
             + scenario("Load", ORDERS, sinks("orders", "contract=Order", [system])),
         )
         workspace.fails("rows of the table `items`", "run")
+
     workspace.write(
         "features/all.dsl",
         "Feature: All\n"
@@ -331,12 +343,14 @@ def test_intervals(workspace):
     days = {f"in/2026-01-0{day}.csv": "id,amount\n1,5\n" for day in (1, 2)}
     workspace.write_all(files(ORDER, scenario("Load", source, text.format("")), **days))
     workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
+
     workspace.write("in/2026-01-01.csv", "id,amount\n2,6\n")
     shutil.rmtree(workspace.root / ".runi")
     workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-02")
     workspace.expect("select id from orders", ["1", "1"])
     workspace.run("run", "--start", "2026-01-01", "--end", "2026-01-01", "--rerun")
     workspace.expect("select id from orders order by id", ["1", "2"])
+
     # A table with a new name gets no day twice, and loses none, also after it has got a new day.
     workspace.expect("alter table orders rename to renamed", [])
     text = "  @interval(day)\n" + sinks("renamed", "contract=Order, mode=append")
@@ -350,6 +364,7 @@ def test_intervals(workspace):
         "under another name", "run", "--start", "2026-01-02", "--end", "2026-01-02"
     )
     workspace.expect("select id from renamed order by id", ["1", "2", "3"])
+
     # Only a table without rows can get a column that each row needs.
     workspace.write("in/2026-01-03.csv", "id,amount,shop\n3,7,9\n")
     wider = contract("Order", "id int64 @required; amount int64; shop int64 @required")
@@ -535,6 +550,7 @@ def test_invalid_cells(workspace):
         "id uint64 @required; day date; flag boolean; amount decimal(6, 2); name string"
     )
     workspace.write_all(files(contract("Row", fields), readers("cells", "Row")))
+
     good = f"({2**63 - 1}, '2026-01-05', 1, 1234.56, 'Ann')"
     tables = {
         "mysql": (
@@ -572,6 +588,7 @@ def test_invalid_cells(workspace):
             "alter table cells add column unread text; alter table cells add column neither text",
         )
     workspace.sql("mysql", f"update cells set id = {2**64 - 1} where id > 9")
+
     workspace.run("run")
     for system in SYSTEMS:
         row = {
@@ -609,8 +626,10 @@ def test_erasure(workspace, tmp_path):
         "create table people (id varchar(9) collate utf8mb4_general_ci, amount bigint)",
     )
     workspace.run("run")
+
     workspace.run("privacy", "erase", "Person.id=Annabel", exit=None)
     workspace.expect("select count(*) from people", ["3"])
+
     workspace.run("privacy", "erase", "Person.id=Annabel", "--yes", exit=None)
     workspace.expect("select id from people order by amount", ["ANNABEL", "Bob"])
     assert b"Annabel" not in (tmp_path / "shop.db").read_bytes()
@@ -626,6 +645,7 @@ def test_untrusted_files(workspace, tmp_path):
             **{"in.csv": "id,amount\n1,5\n", ".duckdbrc": ".shell touch ran\n"},
         )
     )
+
     workspace.sql("sqlite", "create view orders as select 1 as id, 2 as amount")
     workspace.sql(
         "duckdb", f"create view orders as select * from read_csv('{tmp_path}/in.csv')"
@@ -634,6 +654,7 @@ def test_untrusted_files(workspace, tmp_path):
         workspace.fails(
             "does not run the code", "run", f"read-{system}", exit=4, HOME=str(tmp_path)
         )
+
     workspace.sql(
         "duckdb",
         f"drop view orders; create macro secret() as (select max(id) from read_csv('{tmp_path}/in.csv')); "
@@ -654,9 +675,11 @@ def test_untrusted_files(workspace, tmp_path):
     )
     workspace.fails("has a trigger", "run", "sqlite")
     workspace.fails("disabled by configuration", "run", "duckdb", exit=4)
+
     workspace.sql("duckdb", 'create table "x\n.shell touch ran\n" (id int)')
     workspace.fails("control character", "contract", "gen", "shop.duckdb", exit=4)
     assert not list(tmp_path.glob("**/ran"))
+
     # As a text, the file would show its rows without their labels.
     as_text = scenario(
         "Text",
@@ -726,11 +749,13 @@ def test_authentication_and_tls(workspace, mariadb):
     assert "hunter2" not in workspace.fails(
         "check the user and the password", "run", exit=4, SHOP_PASSWORD="hunter2"
     )
+
     plain = workspace.read("Runi.toml")
     workspace.write(
         "Runi.toml", plain.replace(workspace.url, f"{workspace.url}?sslmode=require")
     )
     workspace.fails("sslrootcert", "run", exit=4)
+
     workspace.write(
         "Runi.toml",
         plain.replace(
@@ -738,6 +763,7 @@ def test_authentication_and_tls(workspace, mariadb):
         ).replace("localhost", "127.0.0.1"),
     )
     workspace.fails("certificate", "run", exit=4)
+
     workspace.write(
         "Runi.toml",
         plain.replace(

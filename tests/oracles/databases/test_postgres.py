@@ -135,6 +135,7 @@ Scenario: Down
     workspace.write_all(
         {"contracts/every.contract": TYPES, "features/every.dsl": scenario}
     )
+
     full = {
         "id": 1,
         "flag": True,
@@ -157,10 +158,12 @@ Scenario: Down
         dict.fromkeys(full) | {"id": 3, "name": "\\N", "raw": "", "tags": []},
     ]
     workspace.write("in.jsonl", "".join(json.dumps(row) + "\n" for row in rows))
+
     workspace.run("run")
     assert [
         json.loads(line) for line in workspace.read("out.jsonl").splitlines()
     ] == rows
+
     # The columns of an existing table keep their types.
     sql(
         "drop table tests.every; create table tests.every (id int primary key, name varchar(50) not null, tags text[], raw bytea, side char(5), "
@@ -279,6 +282,7 @@ def test_every_value(workspace):
         f"drop schema if exists tests cascade; create schema tests; create table tests.given ({definition}); "
         f"insert into tests.given select {random_values} from generate_series(1, 20000)"
     )
+
     scenario = """Feature: Values
 
 Scenario: Copy
@@ -292,6 +296,7 @@ Scenario: Copy
             "features/values.dsl": scenario,
         }
     )
+
     workspace.run("run")
     given = ", ".join(
         {"small": "small::smallint", "id": "id::text", "address": "host(address)"}.get(
@@ -302,6 +307,7 @@ Scenario: Copy
     both = [f"select {given} from tests.given", f"select {names} from tests.copied"]
     for one, other in [both, both[::-1]]:
         assert sql(f"select count(*) from (({one}) except all ({other})) d") == "0"
+
     # Each row breaks a rule.
     workspace.write("contracts/value.contract", VALUES.format(rule="@required"))
     sql(
@@ -312,6 +318,7 @@ Scenario: Copy
             f"insert into tests.given ({name}) values "
             + ", ".join(f"('{value}')" for value in values)
         )
+
     workspace.run("run")
     found = [
         json.loads(json.loads(line)["record"])
@@ -346,6 +353,7 @@ def test_every_mode(workspace):
             "features/modes.dsl": feature(),
         }
     )
+
     draw = random.Random(7)
     for batch in range(6):
         rows = {}
@@ -367,6 +375,7 @@ def test_every_mode(workspace):
                 )
                 assert in_delta == in_postgres, f"batch {batch}, {mode}"
     assert len(workspace.read("shown/append-postgres.csv").splitlines()) > 150
+
     # Another version of the scenario replaces the rows of the last run.
     workspace.write(
         "features/modes.dsl",
@@ -399,6 +408,7 @@ def test_unrepresentable_values_are_quarantined(workspace):
             f"insert into tests.times (id, {column}) values "
             + ", ".join(f"({at}, '{value}')" for at, value in enumerate(times))
         )
+
     scenario = """Feature: Strange
 
 Scenario: Up
@@ -414,6 +424,7 @@ Scenario: Down
     contract = ORDERS.replace("Order", "Times").replace(
         "amount  int64", "day  date\n  local  timestamp\n  utc  timestamp(UTC)"
     )
+
     rows = [
         {"name": "a"},
         {"name": "a\0"},
@@ -435,6 +446,7 @@ Scenario: Down
             "in.jsonl": text,
         }
     )
+
     workspace.run("run")
     assert sql("select id from tests.every").split() == ["0", "5"]
     assert sql("select rules->>0 from tests.invalid order by row").split() == [
@@ -472,18 +484,21 @@ def test_quoted_table_names(workspace, postgres):
             for at, table in enumerate(tables)
         )
     )
+
     for at, (table, file) in enumerate(tables.items()):
         workspace.run("contract", "gen", "--connection", "shop", table)
         assert f"c{at}" in workspace.read(f"contracts/{file}.contract")
     workspace.run(
         "contract", "gen", "--connection", "shop", "tests", "te.sts", "--check"
     )
+
     workspace.run("init", "made", "--from", postgres.url, PGPASSWORD=postgres.password)
     workspace.run("-C", "made", "run", PGPASSWORD=postgres.password)
     assert {file.stem for file in workspace.root.glob("made/out/*.parquet")} == {
         *tables.values(),
         "dev_tests_items",
     }
+
     table = '"te.sts"."it\'s ""a/b"""'
     workspace.write("contracts/order.contract", ORDERS)
     workspace.write(
@@ -523,11 +538,13 @@ Scenario: Once
             "features/read.dsl": scenario,
         }
     )
+
     workspace.run("run", "once")
     ids = [
         int(line.split(",")[0]) for line in workspace.read("rows.csv").splitlines()[1:]
     ]
     assert ids == list(range(1, 200_001)), "the order has changed"
+
     writer = subprocess.Popen(
         [
             "psql",
@@ -618,6 +635,7 @@ Scenario: Load a day
     workspace.write_all(
         {"contracts/order.contract": contract, "features/days.dsl": scenario}
     )
+
     draw = random.Random(5)
     loaded = set()
     for _ in range(15):
@@ -663,6 +681,7 @@ Scenario: Load a day
             )
             == "0"
         )
+
     # The database knows its days, and several of them can be computed at a time.
     shutil.rmtree(workspace.root / ".runi")
     run_all = lambda: workspace.run(
@@ -672,6 +691,7 @@ Scenario: Load a day
     sql("drop table tests.copy")
     assert run_all() == 10
     assert sql("table tests.copy order by id") == sql("table tests.orders order by id")
+
     # A table with a new name gets no day twice, and loses none.
     sql(
         "alter table tests.copy rename to renamed; create view tests.copy as table tests.renamed"
@@ -718,6 +738,7 @@ def test_generated_contracts(workspace, postgres):
         "create table tests.orders (id int primary key, amount numeric(10, 2) not null); "
         "comment on table tests.orders is 'What people buy.'; insert into tests.orders values (1, 2)"
     )
+
     workspace.run("contract", "gen", "--connection", "shop", "tests")
     text = workspace.read("contracts/orders.contract")
     assert all(
@@ -732,9 +753,11 @@ def test_generated_contracts(workspace, postgres):
         "--data",
         "tests.orders",
     )
+
     workspace.run("init", "made", "--from", postgres.url, PGPASSWORD=postgres.password)
     workspace.run("-C", "made", "run", PGPASSWORD=postgres.password)
     assert (workspace.root / "made/out/orders.parquet").exists()
+
     sql("alter table tests.orders add column note text")
     assert "note" in workspace.run(
         "contract", "gen", "--connection", "shop", "tests", "--check", exit=3
@@ -756,12 +779,14 @@ def test_tls_verification(workspace, postgres):
         "--data",
         "tests.orders",
     ]
+
     workspace.write(
         "Runi.toml",
         settings.replace(postgres.url, f"{postgres.url}?sslmode=verify-full"),
     )
     output = workspace.run(*read, exit=4)
     assert "certificate" in output and "sslrootcert" in output, output
+
     workspace.write(
         "Runi.toml",
         settings.replace(

@@ -44,11 +44,13 @@ def test_rejected_loads(workspace):
         }
     )
     workspace.run("run")
+
     # A sink with another name still knows its rows.
     workspace.write(
         "features/copy.dsl", COPY.replace("mode=append", "mode=append, name=renamed")
     )
     workspace.run("run")
+
     workspace.write("in.csv", "id,amount\n2,500\n")
     assert "violates check constraint" in workspace.run("run", exit=1)
     workspace.write("in.csv", f"id,amount\n{10**12},5\n")
@@ -58,6 +60,7 @@ def test_rejected_loads(workspace):
         workspace.read("out.csv") == "id,amount\n1,5\n"
         and sql("select count(*) from tests.orders") == "1"
     )
+
     workspace.write("in.csv", "id,amount\n3,5\n1,6\n")
     output = workspace.run("run", exit=1)
     assert (
@@ -68,9 +71,11 @@ def test_rejected_loads(workspace):
         workspace.read("out.csv") == "id,amount\n1,5\n"
         and sql("select count(*) from tests.orders") == "1"
     )
+
     sql("alter table tests.orders alter column amount type numeric(3, -1)")
     workspace.write("in.csv", "id,amount\n4,15\n")
     assert "column `amount`: the table would round" in workspace.run("run", exit=1)
+
     sql(
         "alter table tests.orders add column due date not null default now(); alter table tests.orders alter column due drop default"
     )
@@ -78,6 +83,7 @@ def test_rejected_loads(workspace):
     assert "authentication failed" in workspace.run(
         "run", exit=4, SHOP_PASSWORD="wrong"
     )
+
     workspace.write("features/copy.dsl", COPY.replace("tests.orders", "nowhere.orders"))
     assert "create schema" in workspace.run("run", exit=1)
     workspace.write(
@@ -85,6 +91,7 @@ def test_rejected_loads(workspace):
     )
     assert "did you mean `shop`?" in workspace.run("check", exit=1)
     assert not staged(workspace)
+
     sql(
         "drop table tests.orders; create table tests.orders (id bigint, amount timestamp)"
     )
@@ -94,6 +101,7 @@ def test_rejected_loads(workspace):
         ORDERS.replace("amount  int64", "amount  timestamp(Europe/Paris)"),
     )
     assert "the column `amount` has no time zone" in workspace.run("run", exit=1)
+
     sql(
         "alter table tests.orders drop column id; insert into tests.orders values (null)"
     )
@@ -196,10 +204,12 @@ def test_views_rules_triggers_and_policies(workspace, postgres):
             "in.csv": "id,amount\n1,5\n",
         }
     )
+
     for definition, table, expected in cases:
         sql(f"drop schema if exists tests cascade; create schema tests; {definition}")
         workspace.run("run", "--rerun")
         assert sql(f"table tests.{table}") == expected, definition
+
     sql(
         f"drop schema tests cascade; create schema tests; {plain}; create role limited login password '{postgres.password}'; "
         "grant usage on schema tests, runi to limited; grant select, insert, delete on tests.orders, runi.loads to limited; "
@@ -259,14 +269,17 @@ def test_lost_transactions(workspace, postgres, tmp_path, change, refusal):
     workspace.write(
         "Runi.toml", workspace.read("Runi.toml") + FIRST.format(postgres.url)
     )
+
     assert "not now" in workspace.run("run", exit=4)
     workspace.root = workspace.root.rename(tmp_path / "moved")
     assert staged(workspace) and all(
         file.stat().st_mode & 0o077 == 0 for file in staged(workspace)
     )
+
     sql(f"drop function tests.break, tests.wait cascade; {change or ''}")
     for file in [] if change else staged(workspace):
         file.write_bytes(file.read_bytes().replace(b"\x05", b"\x07"))
+
     output = workspace.run("run", exit=5 if refusal else 0)
     assert not staged(workspace) and (refusal or "") in output, output
     if not refusal:
@@ -305,10 +318,12 @@ def test_late_recovery_adds_no_duplicates(workspace, postgres):
         checkout.write(
             "Runi.toml", workspace.read("Runi.toml") + FIRST.format(postgres.url)
         )
+
     assert "not now" in one.run("run", exit=4)
     sql("drop function tests.break, tests.wait cascade")
     for checkout in (one, other):
         checkout.write("in/b.csv", "id,amount\n2,6\n")
+
     other.run("run")
     one.run("run", exit=5)
     one.run("run")

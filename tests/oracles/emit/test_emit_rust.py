@@ -43,6 +43,7 @@ def build(root, crates, standalone):
     (package / "Cargo.toml").write_text(
         (manifest if standalone else manifest.split("[profile")[0]) + "".join(programs)
     )
+
     if not standalone:
         ours = re.sub(
             r"(?m)^members = \[[^]]*\]",
@@ -54,6 +55,7 @@ def build(root, crates, standalone):
         )
         shutil.copy(REPOSITORY / "Cargo.lock", root)
         shutil.copytree(REPOSITORY / "runi-cli", root / "features")
+
     # A program of an earlier build must not be tested.
     for name in crates:
         (TARGET / f"debug/emitted-{name}").unlink(missing_ok=True)
@@ -69,6 +71,7 @@ def build(root, crates, standalone):
         + ["--color=never", f"--target-dir={TARGET}"]
         + ([] if standalone else ["--offline", "--features=runi-cli/full"])
     )
+
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as cargo:
         output = ""
         for line in cargo.stderr:

@@ -117,6 +117,7 @@ def all_rows(s3, root):
         table: sql(f"select * from erasure.{table}").splitlines()
         for table in ("customers", "orders", "invalid")
     }
+
     for files in ("customers.csv.gz", "orders-*.jsonl"):
         rows[files] = (
             duckdb.connect()
@@ -128,6 +129,7 @@ def all_rows(s3, root):
         .read_all()
         .to_pylist()
     )
+
     rows["objects"] = [
         line for key in s3.keys("erasure/orders-") for line in s3.get(key).splitlines()
     ]

@@ -23,7 +23,7 @@ def export(runi, tmp_path_factory):
     with workspace.cluster():
         workspace.run("apply", "--wait")
         yield lambda framework: workspace.stdout(
-            "evidence", "--framework", framework, "--format", "oscal"
+            "cluster", "evidence", "--framework", framework, "--format", "oscal"
         )
 
 

@@ -11,7 +11,7 @@ import random
 import shutil
 import signal
 from collections import Counter, namedtuple
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import duckdb
 import pyarrow
@@ -23,7 +23,7 @@ from support.workspace import (
     sql,
 )
 
-FIRST, DAYS = datetime(2026, 1, 1, tzinfo=timezone.utc), 31
+FIRST, DAYS = datetime(2026, 1, 1, tzinfo=UTC), 31
 # The file of the second day in each pair is corrected on the first one.
 CORRECTIONS = {5: 4, 13: 12, 21: 20, 29: 28}
 # On these days, the command runs twice.
@@ -313,9 +313,7 @@ def counted(rows):
 
     def text(value):
         value = datetime.fromisoformat(value) if isinstance(value, str) else value
-        return str(
-            value.astimezone(timezone.utc) if isinstance(value, datetime) else value
-        )
+        return str(value.astimezone(UTC) if isinstance(value, datetime) else value)
 
     return Counter(
         " ".join(f"{name}={text(value)}" for name, value in row.items()) for row in rows

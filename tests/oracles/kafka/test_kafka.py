@@ -34,7 +34,7 @@ from support.workspace import (
     Workspace,
 )
 
-AT = dt.datetime(2026, 1, 2, 3, 4, 5, 678000, dt.timezone.utc)
+AT = dt.datetime(2026, 1, 2, 3, 4, 5, 678000, dt.UTC)
 PASSWORD = "hunter2-of-the-tests"
 BY_TOPIC = {"subject.name.strategy.type": "TOPIC"}
 
@@ -346,6 +346,7 @@ def test_reads_keys_and_hostile_avro(kafka):
     key = AvroSerializer(kafka.client, json.dumps(key), conf=BY_TOPIC)(
         {"id": 7}, SerializationContext("chain", MessageField.KEY)
     )
+
     kafka.send(
         "chain",
         None,
@@ -355,6 +356,7 @@ def test_reads_keys_and_hostile_avro(kafka):
         key=key,
     )
     kafka.send("chain", None, key=b"a text")
+
     kafka.workspace()
     kafka.write(
         "contracts/chain.contract",

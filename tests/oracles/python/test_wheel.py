@@ -175,6 +175,7 @@ def test_nothing_is_copied_and_no_file_is_left(
     (tmp_path / "temporary").mkdir()
     monkeypatch.setenv("TMPDIR", str(tmp_path / "temporary"))
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "temporary"))
+
     gc.collect()
     before = pyarrow.total_allocated_bytes()
     rows = package.rows("rows")
@@ -187,6 +188,7 @@ def test_nothing_is_copied_and_no_file_is_left(
     assert table.nbytes > 50 * ROWS
     # The C interface allocates a few kilobytes for its descriptions. A copy would take at least a byte for each row.
     assert pyarrow.total_allocated_bytes() - before < ROWS
+
     # Polars and NumPy have allocators of their own, so the addresses have to show it.
     columns = [
         table["id"].chunk(0),
@@ -206,6 +208,7 @@ def test_nothing_is_copied_and_no_file_is_left(
         ]
         assert (mapped[1], mapped[-1]) == ("r--s", "(deleted)")
     assert list((tmp_path / "temporary").iterdir()) == []
+
     del rows, table, frame, stream, columns
     gc.collect()
     assert polars["id"].to_list() == list(range(ROWS))

@@ -148,6 +148,7 @@ def test_every_type(runi, fakesnow, tmp_path):
         },
         *({"id": at} for at in range(1, 30)),
     ]
+
     write = f'  @sink({TABLE}"Sales.Every", contract=Every)\n  @sink(type=json, path="expected.jsonl", contract=Every)\n'
     scenarios = scenario(
         "Up", 'type=json, path="in.jsonl", contract=Every', write
@@ -156,10 +157,12 @@ def test_every_type(runi, fakesnow, tmp_path):
         runi, fakesnow, tmp_path, contract("Every", fields), scenarios, is_hostile=True
     )
     workspace.write("in.jsonl", "".join(json.dumps(row) + "\n" for row in rows))
+
     workspace.run("run")
     assert len(workspace.lines()) == len(rows) and workspace.lines() == workspace.lines(
         "expected.jsonl"
     ), workspace.lines()[:3]
+
     expected = (
         full["id"],
         full["big"],
@@ -199,6 +202,7 @@ def test_encodings(runi, fakesnow, tmp_path):
         (["fraction", "timezone"], "timestamp_tz", 9, (1767607200, 5000, 1440 - 480)),
     ]:
         columns.append(("timestamp(UTC)", ty, scale, parts(*values)))
+
     about = lambda ty, scale, values: {
         "logicalType": ty.upper(),
         "scale": str(scale),
@@ -220,6 +224,7 @@ def test_encodings(runi, fakesnow, tmp_path):
         "rowtype": [{"type": it[1], "scale": it[2]} for it in columns],
         "total": 2,
     }
+
     fields = "; ".join(f"c{at} {it[0]}" for at, it in enumerate(columns))
     workspace = Warehouse(
         runi,
@@ -234,6 +239,7 @@ def test_encodings(runi, fakesnow, tmp_path):
     workspace.proxy.before = lambda sql: (
         sql.startswith("select") and {"success": True, "data": data}
     )
+
     workspace.run("run")
     expected, _ = PyArrowRowIterator(
         None,
@@ -255,6 +261,7 @@ def test_encodings(runi, fakesnow, tmp_path):
         == expected
     ), (found, expected)
     assert not any(nulls.values()), nulls
+
     data["total"] = 3
     workspace.fails("only 2 of 3 rows", "run", exit=4)
 
@@ -279,11 +286,13 @@ def test_merges(runi, fakesnow, tmp_path):
         create,
         "insert into orders select id, 5, 0, null, 'kept' from (select 1 as id union all select 2 union all select 3)",
     )
+
     header = "order_id,seen,price,extra,gone\n"
     workspace.write("in.csv", f"{header}1,6,7777.25,,false\n")
     assert "7777" not in workspace.fails(
         "column `PRICE`: the table would round", "run", exit=1
     )
+
     workspace.write(
         "in.csv",
         f'{header}1,6,1.5,"{{""a"": 7}}",false\n2,4,1.5,,\n3,6,,,true\n4,1,,,false\n',
@@ -380,9 +389,11 @@ def test_erasure_in_an_emulator(runi, fakesnow, tmp_path):
         manifest("warehouse", f"snowflake://ann@localhost:{fakesnow}/{workspace.name}"),
     )
     workspace.write("in.csv", "userId,amount\nAnnabel,1\nANNABEL,2\n")
+
     with TURN:
         workspace.run("run")
         workspace.run("privacy", "erase", "Person.userId=Annabel", "--yes", exit=None)
+
     workspace.expect('select userid from "PEOPLE\\"', [("ANNABEL",)])
     workspace.expect(
         "select target, row_count from runi_loads", [("public.people\\", 1)]
@@ -397,6 +408,7 @@ def test_generated_contracts(runi, fakesnow, tmp_path):
         create,
         """insert into orders select 1, true, 2.5, 'a', parse_json('{"a":[1]}')""",
     )
+
     new = Warehouse.__new__(Warehouse)
     Workspace.__init__(
         new,
@@ -412,6 +424,7 @@ def test_generated_contracts(runi, fakesnow, tmp_path):
         part in written
         for part in ["@key(order_id)", "paid boolean @required", "amount decimal(8, 2)"]
     ), written
+
     new.write(
         "contracts/orders.contract",
         new.read("contracts/orders.contract").replace("decimal(38, 0)", "int64"),
@@ -438,6 +451,7 @@ def test_generated_contracts(runi, fakesnow, tmp_path):
         "--data",
         "ORDERS",
     )
+
     workspace.sql("alter table orders add column note varchar")
     assert "note" in new.run(
         "contract", "gen", "--connection", workspace.name, "orders", "--check", exit=3
@@ -463,6 +477,7 @@ def test_filter_pushdown(runi, fakesnow, tmp_path):
         'create table orders ("id" int primary key, amount int)',
         "insert into orders values (1, 5), (2, 6)",
     )
+
     workspace.run("run")
     assert (
         workspace.lines() == workspace.lines("plain.jsonl") == [{"id": 2, "amount": 6}]
@@ -485,6 +500,7 @@ def test_logins_and_failures(runi, fakesnow, tmp_path):
     )
     workspace.sql("create table orders (id int, amount int)")
     use = lambda url: workspace.write("Runi.toml", manifest("warehouse", url))
+
     assert "hunter2" not in workspace.fails(
         "Incorrect username or password", "run", exit=4, SHOP_PASSWORD="hunter2"
     )
@@ -495,10 +511,12 @@ def test_logins_and_failures(runi, fakesnow, tmp_path):
             workspace.proxy.logins[-1][it]
             for it in ["AUTHENTICATOR", "ACCOUNT_NAME", "warehouse", "roleName"]
         ] == [name.upper(), "acme-main", "small", "loader"]
+
     use(workspace.url.replace(workspace.name, "missing"))
     workspace.fails("the database `missing` does not exist", "run", exit=4)
     use(workspace.url.split("&ssl")[0])
     workspace.fails("sslrootcert", "run", exit=4)
+
     use(workspace.url)
     plain = {
         "success": True,
@@ -516,6 +534,7 @@ def test_logins_and_failures(runi, fakesnow, tmp_path):
     ]:
         workspace.proxy.before = lambda sql: sql.startswith("select") and answer
         assert "7777" not in workspace.fails(part, "run", exit=4)
+
     started = threading.Event()
     workspace.proxy.before = lambda sql: (
         sql.startswith("select") and (started.set() or "never")

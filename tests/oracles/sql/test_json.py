@@ -122,6 +122,7 @@ def test_functions(workspace, tmp_path):
         [f"{name}(value)"] * 2
         for name in ("json_type", "json_keys", "json_array_length", "to_json")
     ]
+
     select = (
         "select id, "
         + ", ".join(f"{ours} as c{at}" for at, (ours, _) in enumerate(pairs))
@@ -133,6 +134,7 @@ def test_functions(workspace, tmp_path):
     prepare(workspace, [copy('type=json, path="in.jsonl"') + step], rows)
     workspace.run("run")
     found = [json.loads(line) for line in workspace.read("out.jsonl").splitlines()]
+
     database = duckdb.connect()
     database.execute(
         f"create table events as from read_json('{tmp_path}/in.jsonl', columns = {{id: 'bigint', value: 'json'}})"
@@ -166,6 +168,7 @@ def test_files(workspace, tmp_path):
     database = duckdb.connect()
     rows = f"from read_json('{tmp_path}/in.jsonl', columns = {{id: 'bigint', value: 'json'}})"
     database.execute(f"copy ({rows}) to '{tmp_path}/b.parquet'")
+
     workspace.run("run")
     assert values(workspace, "b.jsonl") == SCALARS
     assert database.execute(
@@ -179,6 +182,7 @@ def test_files(workspace, tmp_path):
         assert [
             text and json.loads(text) for text in table["value"].to_pylist()
         ] == SCALARS
+
     workspace.run("contract", "gen", "b.parquet")
     assert ["value", "json"] in [
         line.split()[:2] for line in workspace.read("contracts/b.contract").splitlines()
@@ -204,6 +208,7 @@ def test_postgres(workspace, postgres):
         copy(table, f'type=json, path="{at}.jsonl"') for at, table in enumerate(tables)
     ]
     rows = SCALARS + [{"a": [1, None, {"b": "\\u0000"}]}]
+
     # This also covers Unix sockets.
     url = f"postgres://tests@{quote(str(postgres.directory), safe='')}:{postgres.port}/postgres"
     prepare(
@@ -212,6 +217,7 @@ def test_postgres(workspace, postgres):
         rows + ["\0"],
         f'[env.dev.connections.db]\nurl = "{url}"\n',
     )
+
     workspace.run("run")
     assert values(workspace, "0.jsonl") == values(workspace, "1.jsonl") == rows
     assert (

@@ -190,6 +190,7 @@ def test_formats(runi, bucket, tmp_path):
         "parquet": pyarrow.parquet.read_table,
         "arrow": lambda data: pyarrow.ipc.open_file(data).read_all(),
     }
+
     lines = ["Feature: Formats"]
     for number, ending in enumerate(readers):
         place = f'type={ending.split(".")[0]}, path="s3://bucket/formats/rows.{ending}", contract=Row'
@@ -210,6 +211,7 @@ def test_formats(runi, bucket, tmp_path):
     workspace.write(
         "in.csv", "id,name\n" + "".join(f"{row['id']},{row['name']}\n" for row in rows)
     )
+
     workspace.run("run")
     for ending, read in readers.items():
         assert (
@@ -243,6 +245,7 @@ def test_object_names(runi, bucket, tmp_path):
             "    @do  select r.id, o.name from rows r join others o on o.id = r.id",
             f'  @sink(type=csv, path="out/{number}.csv", contract=Row)',
         ]
+
     workspace = BucketWorkspace(runi, bucket, tmp_path, "\n".join(lines) + "\n")
     workspace.write("in.csv", "id,name\n9,Ann\n")
     for _ in range(2):
@@ -388,6 +391,7 @@ def test_every_mode(runi, bucket, tmp_path):
         BucketWorkspace(runi, bucket, f"{tmp_path}/remote", tables(place)),
         BucketWorkspace(runi, bucket, f"{tmp_path}/local", tables("out")),
     )
+
     draw = random.Random(7)
     for batch in range(5):
         text = changes(draw, 40)
@@ -400,12 +404,14 @@ def test_every_mode(runi, bucket, tmp_path):
             assert remote.rows(f"{place}/{mode}") == local.rows(
                 f"{local.root}/out/{mode}"
             ), f"batch {batch}, {mode}"
+
     before = remote.rows(f"{place}/append")
     remote.run("table", "compact", f"{place}/append", "--yes")
     assert "no small files" in remote.run("table", "compact", f"{place}/append")
     assert remote.rows(f"{place}/append") == before
     remote.run("table", "vacuum", f"{place}/append", "--keep", "0s", "--yes")
     assert remote.rows(f"{place}/append") == before
+
     merged = remote.rows(f"{place}/merge")
     remote.write("in/rows.csv", changes(draw, 10))
     remote.run("run")
@@ -492,6 +498,7 @@ def test_type_widening(runi, bucket, tmp_path):
             "id    int64   @required\n  name", "id    int32   @required\n  name"
         ),
     )
+
     ids = [range(n * 10, n * 10 + 10) for n in range(3)] + [
         range(5_000_000_000, 5_000_000_003)
     ]
@@ -504,6 +511,7 @@ def test_type_widening(runi, bucket, tmp_path):
             assert "runi table widen" in workspace.run("run", "load", exit=1)
             workspace.run("table", "widen", "s3://bucket/wider", "Row", "--yes")
         workspace.run("run", "load")
+
     table = DeltaTable("s3://bucket/wider", storage_options=workspace.bucket.reader)
     read = lambda **filters: sorted(
         row["id"]
@@ -511,6 +519,7 @@ def test_type_widening(runi, bucket, tmp_path):
     )
     assert read() == [n for batch in ids for n in batch]
     assert read(filters=[("id", ">=", 25), ("name", "<", "name 28")]) == [25, 26, 27]
+
     files = table.get_add_actions(flatten=True)
     found = sorted(
         zip(
@@ -574,6 +583,7 @@ def test_cluster_credentials(runi, bucket, tmp_path):
     """In a cluster, a run logs in with a secret of its herd, or with a token that says which scenario it is."""
     if os.geteuid() != 0:
         pytest.skip("only root can mount a private trust store")
+
     workspace = BucketWorkspace(
         runi,
         bucket,
@@ -588,11 +598,13 @@ def test_cluster_credentials(runi, bucket, tmp_path):
         "XDG_CONFIG_HOME": str(tmp_path / "config"),
     }
     workspace.write("in/rows.csv", "id,name\n1,Ann\n")
+
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), TokenService)
     context, authority = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), trustme.CA()
     authority.issue_cert("localhost").configure_cert(context)
     server.socket = context.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
+
     # Only the machine of the cluster trusts the certificate, in a file system of its own.
     shutil.copytree("/etc/ssl", tmp_path / "ssl", symlinks=True)
     known = tmp_path / "ssl/certs/ca-certificates.crt"
@@ -606,6 +618,7 @@ def test_cluster_credentials(runi, bucket, tmp_path):
         stderr=subprocess.PIPE,
         text=True,
     )
+
     try:
         while "Ready" not in (line := machine.stderr.readline()):
             assert line, "`runi up` has ended"

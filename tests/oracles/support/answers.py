@@ -5,7 +5,7 @@ import math
 import re
 from collections import Counter
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 
 TIMESTAMP = re.compile(
@@ -114,7 +114,7 @@ def instant(text: str) -> str:
         if zone and not re.fullmatch(r"Z|[+-]00(:?00)?", zone):
             moment = (
                 datetime.fromisoformat(moment + zone)
-                .astimezone(timezone.utc)
+                .astimezone(UTC)
                 .strftime("%Y-%m-%dT%H:%M:%S")
             )
         return moment + without_zeros(fraction) + ("Z" if zone else "")

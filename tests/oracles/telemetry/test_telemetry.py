@@ -201,6 +201,7 @@ def check_dashboard(address):
     ask = lambda path, fields: json.loads(
         get(f"http://{address}/api/v1/{path}?{urllib.parse.urlencode(fields)}")
     )["data"]
+
     for variable in dashboard["templating"]["list"]:
         if variable["type"] == "query":
             metric, label = re.fullmatch(
@@ -210,6 +211,7 @@ def check_dashboard(address):
                 variable["query"],
                 lambda: ask(f"label/{label}/values", {"match[]": metric}),
             )
+
     targets = [
         (panel, target)
         for panel in dashboard["panels"]
@@ -451,6 +453,7 @@ def test_local_runs_send_traces_logs_and_metrics(trades, servers, tmp_path):
         "RUNI_PUSHGATEWAY_URL": f"http://{gateway}",
         "RUNI_METRICS_FILE": str(tmp_path / "runi.prom"),
     }
+
     trades.check_run(
         json.loads(trades.run("run", "--format", "json", **laptop))["runs"][0][
             "run_id"
@@ -458,6 +461,7 @@ def test_local_runs_send_traces_logs_and_metrics(trades, servers, tmp_path):
         TRACE,
     )
     assert SPAN in trades.collected.read_text()
+
     lint((tmp_path / "runi.prom").read_text())
     pushed = [
         line
