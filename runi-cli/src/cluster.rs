@@ -315,9 +315,9 @@ fn clients(runtime: &Runtime, login: &Login) -> Result<VecDeque<(String, Client)
         addresses
             .into_iter()
             .map(client)
-            .collect::<Result<VecDeque<_>, String>>()
+            .collect::<Result<VecDeque<_>, runi_api::ConnectError>>()
     });
-    clients.map_err(CommandError::environment)
+    clients.map_err(|error| CommandError::environment(error.to_string()))
 }
 
 pub(crate) fn refused(status: &Status, address: &str) -> CommandError {

@@ -6,7 +6,7 @@ use runi_engine::EngineError;
 use runi_engine::run::UnknownSinkError;
 use runi_interop::generate::GenerateError;
 use runi_interop::{ExportError, ImportError};
-use runi_io::Blame;
+use runi_io::{Blame, StorageError};
 use runi_lang::select::SelectError;
 use runi_lang::workspace::OpenError;
 use runi_model::diagnostic::Diagnostic;

@@ -20,7 +20,7 @@ use runi_lang::workspace::{
 use runi_model::diagnostic::{Diagnostic, Severity, render};
 use runi_model::diagnostics::sinks::PARTIAL_ROWS;
 use runi_model::diagnostics::workspace::{MISPLACED_FILE, UNREADABLE_FILE};
-use runi_model::ir::{Format, Location, PLUGIN, POSTGRES, Pipeline, System};
+use runi_model::ir::{Format, Location, Pipeline};
 use runi_model::sql::SqlEngine;
 use runi_sql::DataFusionEngine;
 use std::collections::BTreeMap;

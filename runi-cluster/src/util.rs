@@ -1,11 +1,6 @@
 //! Time and threading helpers that every layer uses.
 
 use prost_types::Timestamp;
-use runi_api::v1 as api;
-use runi_lang::workspace::manifest;
-use runi_model::ir;
-use runi_sbom::{check_plans, verify};
-use std::io;
 use std::time::{Duration, SystemTime};
 use tonic::Status;
 

@@ -294,8 +294,8 @@ impl EnvironmentEffects {
     /// Adds the errors that only the new version has in this environment, at most one per file.
     fn add_errors(&mut self, old: &CompiledSide<'_>, new: &CompiledSide<'_>, environment: &str) {
         for mut error in new.new_errors(Some(old), &[], &BTreeSet::new()) {
-            let path = error.target.path.clone();
-            if self.errors.iter().any(|known| known.target.path == path) {
+            let path = error.place.path.clone();
+            if self.errors.iter().any(|known| known.place.path == path) {
                 continue;
             }
             if environment != DEFAULT_ENVIRONMENT

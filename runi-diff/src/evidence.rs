@@ -205,7 +205,7 @@ pub fn add_live_drift(
                         .collect(),
                 }),
                 Err(error) => {
-                    unchecked.insert(error);
+                    unchecked.insert(error.to_string());
                 }
             }
         }

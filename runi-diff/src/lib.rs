@@ -10,7 +10,7 @@
 //!
 //! ```
 //! use runi_diff::contract::compare;
-//! use runi_engine::sql::DataFusionEngine;
+//! use runi_sql::DataFusionEngine;
 //! use runi_model::compatibility::Verdict;
 //! use runi_model::contract::{Contract, Field};
 //! use runi_model::sql::SqlEngine;

@@ -72,6 +72,12 @@ impl Unsupported {
     }
 }
 
+impl From<String> for Unsupported {
+    fn from(construct: String) -> Self {
+        Self::new(construct)
+    }
+}
+
 type EmitResult<T> = Result<T, Unsupported>;
 
 /// Rejects the first case that applies.

@@ -100,8 +100,11 @@ impl LanguageServer {
             let found = self.file(uri).and_then(|(project, path)| {
                 Some((project.root.clone()?, project.analysis.snapshot()?, path))
             });
-            found
-                .ok_or_else(|| format!("{uri} is not part of a workspace; `runi init` creates one"))
+            found.ok_or_else(|| {
+                RequestFailure::failed(format!(
+                    "{uri} is not part of a workspace; `runi init` creates one"
+                ))
+            })
         };
 
         let (title, job) = match params.command.as_str() {
@@ -142,7 +145,9 @@ impl LanguageServer {
         };
 
         if self.running.threads >= MAX_RUNNING {
-            return Err(format!("{MAX_RUNNING} previews or tests are still running; wait for them, or restart the language server").into());
+            return Err(RequestFailure::failed(format!(
+                "{MAX_RUNNING} previews or tests are still running; wait for them, or restart the language server"
+            )));
         }
 
         let (run, events, own_id) = (Arc::clone(&self.host.run), self.events.clone(), id.clone());
@@ -157,7 +162,9 @@ impl LanguageServer {
         let thread = std::thread::Builder::new()
             .stack_size(self.host.stack_size)
             .spawn(work);
-        thread.map_err(|error| format!("the system refused a thread: {error}"))?;
+        thread.map_err(|error| {
+            RequestFailure::failed(format!("a thread could not be started: {error}"))
+        })?;
 
         self.running.threads += 1;
         self.running.titles.insert(id.clone(), title);

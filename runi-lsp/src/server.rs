@@ -32,9 +32,16 @@ pub(crate) enum ServerEvent {
 /// Why a request has no result.
 pub(crate) struct RequestFailure(pub(crate) ErrorCode, pub(crate) String);
 
+impl RequestFailure {
+    /// A valid request that could not be carried out.
+    pub(crate) fn failed(reason: String) -> Self {
+        Self(ErrorCode::RequestFailed, reason)
+    }
+}
+
 impl From<RenameRequestError> for RequestFailure {
     fn from(error: RenameRequestError) -> Self {
-        Self(ErrorCode::RequestFailed, error.to_string())
+        Self::failed(error.to_string())
     }
 }
 

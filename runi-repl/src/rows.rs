@@ -9,7 +9,6 @@ use runi_io::StorageError;
 use runi_io::connector::{Connector, DeliveryGuarantee};
 use runi_io::sink::TransactionalSink;
 use runi_io::sink::{Batch, Ending, Published, Sink, SinkSpec, Staged, StagedOutput};
-use runi_io::source::{OpenSource, ReadOptions, SourceSpec};
 use runi_model::ir::{Format, Location};
 use runi_model::record::RunRecord;
 use runi_model::schema::Column;

@@ -7,6 +7,7 @@ use crate::synthetic;
 use crate::table::TableError;
 use arrow::error::ArrowError;
 use runi_engine::EngineError;
+use runi_io::StorageError;
 use runi_model::diagnostic::Diagnostic;
 use runi_model::diagnostics::goldens::{REPEATED_KEY, UNREADABLE};
 use runi_model::diagnostics::names::UNKNOWN_COLUMN;
@@ -57,6 +58,10 @@ pub enum TestError {
     },
     #[error("the golden compares no column; change `columns=` or `ignore=`")]
     NoComparedColumns,
+    #[error(
+        "it reads the real rows of `{name}`, and counts would tell about their sensitive values; give it a file of its own"
+    )]
+    SensitiveInput { name: String },
     #[error("the source `{name}` has no contract")]
     SourceWithoutContract { name: String },
     #[error("{code}: `{path}:{line}`: {message}; `runi synth` shows the details")]
@@ -81,6 +86,8 @@ pub enum TestError {
     MutantIo(String),
     #[error(transparent)]
     Capture(#[from] CaptureError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     #[error(transparent)]
     Engine(#[from] EngineError),
     #[error(transparent)]

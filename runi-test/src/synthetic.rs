@@ -95,7 +95,7 @@ pub(crate) fn obstacle(pipeline: &Pipeline, workspace: &Workspace) -> Option<Str
             .and_then(|rows| rows.batch(0..1))
             .err()
     });
-    error.map(|error| locate_error(error, workspace))
+    error.map(|error| locate_error(error, workspace).to_string())
 }
 
 fn locate_error(error: SynthError, workspace: &Workspace) -> TestError {

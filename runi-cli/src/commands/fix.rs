@@ -34,7 +34,7 @@ pub(super) fn exec(args: &FixArgs, global: &Global, shell: &Shell) -> Result<Exi
         plural(changes.files.len() as u64, "file"),
     );
     shell.status(Tone::Good, word, &format!("{problems} in {files}"));
-    for title in &changes.refused {
+    for title in &changes.rejected {
         shell.status(
             Tone::Warn,
             "Skipped",

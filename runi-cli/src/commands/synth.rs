@@ -246,6 +246,7 @@ fn write(
         deletion_vectors: false,
         time_travel: None,
         again: false,
+        query_engine: None,
         root: folder,
         schema: generator.schema(),
         run_id: "",
@@ -259,7 +260,7 @@ fn write(
     generator
         .stream(
             args.rows - last.map_or(0, |rows| rows.num_rows() as u64),
-            |batch| writer.write(batch),
+            |batch| Ok(writer.write(batch)?),
         )
         .map_err(failed)?;
     last.map_or(Ok(()), |rows| writer.write(rows))

@@ -13,14 +13,65 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("runi-diff", &["runi-model", "runi-lang"]),
     ("runi-plugin", &["runi-model", "runi-http"]),
     (
-        "runi-engine",
+        "runi-io",
         &["runi-model", "runi-http", "runi-state", "runi-plugin"],
     ),
-    ("runi-interop", &["runi-model", "runi-lang", "runi-engine"]),
-    ("runi-emit", &["runi-model", "runi-engine"]),
+    ("runi-formats", &["runi-model", "runi-plugin", "runi-io"]),
+    (
+        "runi-connectors",
+        &[
+            "runi-model",
+            "runi-http",
+            "runi-state",
+            "runi-plugin",
+            "runi-io",
+            "runi-formats",
+        ],
+    ),
+    (
+        "runi-sql",
+        &["runi-model", "runi-plugin", "runi-io", "runi-formats"],
+    ),
+    (
+        "runi-engine",
+        &[
+            "runi-model",
+            "runi-io",
+            "runi-formats",
+            "runi-sql",
+            "runi-http",
+            "runi-state",
+            "runi-plugin",
+        ],
+    ),
+    (
+        "runi-interop",
+        &[
+            "runi-model",
+            "runi-io",
+            "runi-formats",
+            "runi-connectors",
+            "runi-sql",
+            "runi-lang",
+            "runi-engine",
+        ],
+    ),
+    (
+        "runi-emit",
+        &["runi-model", "runi-io", "runi-sql", "runi-engine"],
+    ),
     (
         "runi-test",
-        &["runi-model", "runi-state", "runi-lang", "runi-engine"],
+        &[
+            "runi-model",
+            "runi-io",
+            "runi-formats",
+            "runi-connectors",
+            "runi-sql",
+            "runi-state",
+            "runi-lang",
+            "runi-engine",
+        ],
     ),
     ("runi-lsp", &["runi-model", "runi-lang"]),
     (
@@ -37,6 +88,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         "runi-repl",
         &[
             "runi-model",
+            "runi-io",
+            "runi-formats",
+            "runi-connectors",
+            "runi-sql",
             "runi-state",
             "runi-lang",
             "runi-engine",
@@ -80,6 +135,11 @@ const ARROWS: &[(&str, &[&str])] = &[
         "runi-cli",
         &[
             "runi-model",
+            "runi-http",
+            "runi-io",
+            "runi-formats",
+            "runi-connectors",
+            "runi-sql",
             "runi-state",
             "runi-lang",
             "runi-diff",
@@ -104,8 +164,8 @@ const ARROWS: &[(&str, &[&str])] = &[
 
 /// Libraries that only the named crates may use directly.
 const HOMES: &[(&str, &[&str])] = &[
-    ("datafusion", &["runi-engine"]),
-    ("deltalake-core", &["runi-engine"]),
+    ("datafusion", &["runi-engine", "runi-sql"]),
+    ("deltalake-core", &["runi-connectors"]),
     ("gix", &["runi-diff"]),
     ("backon", &["runi-http"]),
     ("rustls-native-certs", &["runi-http"]),
@@ -123,8 +183,18 @@ const HOMES: &[(&str, &[&str])] = &[
 const ABSENT: &[(&str, &[&str])] = &[
     (
         "runi-engine",
-        &["gix", "salsa", "rowan", "runi-lang", "runi-diff"],
+        &[
+            "gix",
+            "salsa",
+            "rowan",
+            "runi-lang",
+            "runi-diff",
+            "runi-connectors",
+        ],
     ),
+    ("runi-io", &["datafusion", "datafusion-common"]),
+    ("runi-formats", &["datafusion", "datafusion-common"]),
+    ("runi-connectors", &["datafusion", "datafusion-common"]),
     ("runi-lang", &["gix", "datafusion", "arrow", "tokio"]),
     ("runi-diff", &["datafusion", "arrow", "tokio"]),
     ("runi-sbom", &["gix", "datafusion", "arrow"]),
@@ -177,7 +247,6 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let metadata: Value = serde_json::from_str(&cargo(&[
         "metadata",
         "--format-version=1",
-        "--features=runi-cli/full",
         "--filter-platform",
         &host(),
     ]))
@@ -204,6 +273,20 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
                 used.insert(names[dependency["pkg"].as_str().unwrap()].clone());
             }
         }
+    }
+
+    // The resolved graph omits the optional dependencies of disabled features.
+    let packages = metadata["packages"].as_array().unwrap();
+    for member in packages
+        .iter()
+        .filter(|package| package["source"].is_null())
+    {
+        let declared = member["dependencies"].as_array().unwrap().iter();
+        let optional = declared.filter(|dependency| dependency["optional"] == true);
+        dependencies
+            .entry(text(&member["name"]))
+            .or_default()
+            .extend(optional.map(|dependency| text(&dependency["name"])));
     }
     dependencies
 }
@@ -245,8 +328,10 @@ fn crates_do_not_use_forbidden_libraries() {
         let (mut below, mut open) = (BTreeSet::new(), vec![*name]);
         while let Some(at) = open.pop() {
             open.extend(
-                dependencies[at]
-                    .iter()
+                dependencies
+                    .get(at)
+                    .into_iter()
+                    .flatten()
                     .map(String::as_str)
                     .filter(|used| below.insert(*used)),
             );

@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, DefaultProducerContext, Produc
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use runi_connectors::kafka::{Kafka, KafkaLogin};
 use runi_engine::EngineError;
-use runi_io::source::{Log, Offsets, ReadOptions, SourceSpec};
+use runi_io::source::{Log, LogSource, Offsets, ReadOptions, SourceSpec};
 use runi_model::contract::{Contract, Field};
 use runi_model::ir::{Brokers, MessageFormat, Topic};
 use runi_model::types::DataType;
@@ -346,7 +346,7 @@ fn ranges_end_at_gaps() {
         }
         Ok(found)
     };
-    let log = kafka.log(&spec).unwrap().unwrap();
+    let log = kafka.open_log(&spec).unwrap();
     assert_eq!(
         log.offsets(&Offsets::new(), Duration::ZERO).unwrap(),
         [(0, 0..0), (1, 0..0)].into()

@@ -16,7 +16,6 @@ use runi_engine::run::RunOptions;
 use runi_lang::workspace::Workspace;
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_sql::DataFusionEngine;
-use std::sync::Arc;
 
 const EVENT: &str = "Contract: Event
   id      int64           @required

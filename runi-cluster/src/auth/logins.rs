@@ -8,7 +8,6 @@ use crate::store::table::{Key, Protobuf, Table};
 use crate::store::{BarnError, Transaction};
 use crate::util::blocking;
 use jsonwebtoken::jwk::JwkSet;
-use prost::Message;
 use runi_api::{audience, v1 as api};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -7,7 +7,6 @@ use crate::store::{Barn, BarnError};
 use runi_lang::workspace::{Herd, Permission};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 pub(crate) const HERDS: Table<StoredHerd> = Table::new("herds/");
 

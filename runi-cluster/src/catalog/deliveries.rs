@@ -6,7 +6,7 @@ use crate::store::keys::scenario_path;
 use crate::store::table::{Protobuf, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::{self as api, Run, RunSummary};
-use runi_catalog::{Catalog, Dataset, RunOutcomes, place};
+use runi_catalog::{Catalog, Dataset, RunOutcomes};
 use runi_model::record::{RunRecord, Written};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};

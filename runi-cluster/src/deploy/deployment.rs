@@ -5,7 +5,7 @@ use crate::auth::secrets::secret_scope;
 use crate::store::keys::{environment_id, scenario_id};
 use crate::store::table::{Key, Table};
 use runi_api::v1::action::Kind;
-use runi_api::v1::{self as api, Action, Plan, Resources, Run, StepLimits};
+use runi_api::v1::{Action, Plan, Resources, Run, StepLimits};
 use runi_catalog::{Catalog, place};
 use runi_lang::workspace::files::{Role, Scope};
 use runi_lang::workspace::herd::{self, Herd};

@@ -9,8 +9,7 @@ use crate::store::keys::scenario_id;
 use crate::store::runs::{active_runs, has_ended, latest_key};
 use crate::store::table::{Key, Plain, Table, TableRow};
 use crate::store::{Barn, BarnError, Transaction};
-use prost::Message;
-use runi_api::v1::{self as api, Run};
+use runi_api::v1::Run;
 use runi_lang::workspace::herd::Herd;
 use std::collections::{BTreeMap, BTreeSet};
 

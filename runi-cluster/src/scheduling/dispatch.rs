@@ -8,13 +8,11 @@ use crate::auth::secrets::SecretError;
 use crate::membership::registry::{NODES, NodeRecord};
 use crate::store::runs::{RUNS, put_run};
 use crate::store::{BarnError, Transaction};
-use futures::{StreamExt, TryStreamExt, stream};
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Order, Run, order};
 use runi_lang::workspace::herd::Network;
 use runi_telemetry::WorkSummary;
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 /// A placed run, with everything that its agent needs.
 pub(crate) struct RunAssignment {

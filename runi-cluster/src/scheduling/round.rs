@@ -22,11 +22,11 @@ use crate::store::runs::{RUNS, UPSTREAM_PHRASE, active_runs, scenario_id_of};
 use crate::store::{Barn, BarnError};
 use futures::{StreamExt, TryStreamExt, stream};
 use runi_api::v1::run::State;
-use runi_api::v1::{self as api, Budget, Run, order};
+use runi_api::v1::{Budget, Run};
 use runi_lang::workspace::herd::Herd;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long an agent may be disconnected before its runs are rescheduled.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,16 +4,13 @@ use super::agents::AgentPool;
 use crate::auth::vault::Vault;
 use crate::catalog::cache::CatalogCache;
 use crate::catalog::deliveries::record_outputs;
-use crate::catalog::deliveries::remember_outputs;
 use crate::deploy::drift;
 use crate::store::runs::{RUNS, has_ended, put_run};
 use crate::store::{Barn, BarnError, Transaction};
 use runi_api::v1::run::State;
 use runi_api::v1::{JobOutput, Run};
 use runi_telemetry::{Telemetry, WorkSummary};
-use std::io;
 use std::sync::Arc;
-use std::time::Instant;
 
 /// The write path for runs. The transaction that ends a run also updates the catalog, the usage
 /// totals and the drift markers, so a leader change can neither lose nor repeat these updates.

@@ -20,7 +20,6 @@ use crate::store::runs::{
 };
 use crate::store::{Barn, BarnError, Transaction};
 use crate::util::now;
-use prost::Message;
 use prost_types::Timestamp;
 use runi_api::v1::run::State;
 use runi_api::v1::{self as api, Budget, Following, Run};

@@ -13,14 +13,13 @@ use crate::store::{Barn, BarnError, Transaction};
 use prost_types::Timestamp;
 use runi_api::v1::run::State;
 use runi_api::v1::{Run, SliceUsage, Usage};
-use runi_model::name::slug;
 use runi_telemetry::{
     AttemptTelemetry, EndCause, ScenarioLabels, ScenarioTotals, SliceTelemetry, Telemetry,
     WorkSummary,
 };
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 pub(crate) const TOTALS: Table<ScenarioTotals> = Table::new("totals/");
 

@@ -17,7 +17,6 @@ use crate::auth::run_tokens;
 use crate::auth::tokens::token_hash;
 use crate::store::tls::PeerIdentity;
 use crate::store::{ADMIT, RAFT_PATH_PREFIX};
-use base64::Engine as _;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use tonic::{Code, Status};

@@ -22,7 +22,7 @@ use runi_lang::workspace::Permission;
 use runi_telemetry::metrics::{Metric, Metrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 pub(crate) const PATH: &str = "/metrics";
 

@@ -53,10 +53,8 @@
 //! In `delivered`, `history` and `results`, a run that an override has moved has `SCENARIO@DATASET`
 //! instead: see `catalog/tracks.rs`.
 
-use prost::Message;
 use runi_model::name::slug;
 use runi_telemetry::ScenarioLabels;
-use std::io;
 
 /// Identifies an environment of a workspace.
 pub(crate) fn environment_id(workspace: &str, environment: &str) -> String {

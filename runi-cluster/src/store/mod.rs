@@ -35,21 +35,16 @@ use format::NewerFormat;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers, Config, Instant, ReadPolicy, SnapshotPolicy};
 use redb::ReadableDatabase;
-use runi_api::v1::{JobOutput, Run};
 use runi_http::RetryPolicy;
 use runi_model::diagnostics::cluster as codes;
-use runi_model::sql::SqlEngine;
-use runi_telemetry::{Telemetry, WorkSummary};
-use serde::Serialize;
 use state::{RawEntry, StateMachine, StateReader};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tls::NodeIdentity;
 use tokio::sync::watch;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 openraft::declare_raft_types!(

@@ -75,7 +75,7 @@ impl Encoder for BytesCodec {
     type Error = Status;
 
     fn encode(&mut self, item: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_bytes(item);
+        buffer.put(item);
         Ok(())
     }
 }

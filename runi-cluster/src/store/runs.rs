@@ -4,12 +4,8 @@
 use super::keys::scenario_id;
 use super::table::{Key, KeySet, Plain, Protobuf, Table};
 use super::{Barn, BarnError, Transaction};
-use prost::Message;
 use runi_api::v1::run::State;
 use runi_api::v1::{Resources, Run};
-use runi_model::ir;
-use runi_model::name::slug;
-use std::io;
 
 /// Appears in the reason of a run that was skipped because of an upstream run.
 pub(crate) const UPSTREAM_PHRASE: &str = "whose output it reads";

@@ -9,7 +9,7 @@
 
 use super::verdicts::Verdicts;
 use crate::error::EngineError;
-use arrow::array::{ArrayRef, AsArray, RecordBatch};
+use arrow::array::{ArrayRef, RecordBatch};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::SchemaRef;
 use rayon::prelude::*;

@@ -19,7 +19,6 @@ use runi_io::source::{
 use runi_model::ir::{NodeKind, Pipeline};
 use runi_model::record::RunStatus;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek};

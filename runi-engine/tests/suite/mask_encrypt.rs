@@ -5,6 +5,7 @@ use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringViewArray};
 use proptest::prelude::*;
 use runi_engine::EngineError;
 use runi_engine::mask::{EncryptionKey, MaskKeys, MaskPlan, Unreadable, decrypt};
+use runi_io::StorageError;
 use runi_model::contract::Mask;
 use runi_model::types::DataType;
 use std::sync::Arc;

@@ -18,6 +18,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use proptest::prelude::*;
 use runi_engine::EngineError;
 use runi_engine::mask::{MaskKey, MaskKeys, MaskPlan};
+use runi_io::StorageError;
 use runi_model::contract::Mask;
 use runi_model::ir::SinkColumn;
 use runi_model::types::{DataType, TimeUnit};

@@ -213,7 +213,7 @@ proptest! {
         let mut seen = Vec::new();
         let rules = ContractRules::compile(&contract, &batch.schema(), &mut |sql| {
             seen.push(sql.to_owned());
-            DataFusionEngine::shared().compile(POSITIVE, &batch.schema(), &Bindings::new(), RunClock::now())
+            Ok(DataFusionEngine::shared().compile(POSITIVE, &batch.schema(), &Bindings::new(), RunClock::now())?)
         }).unwrap();
         prop_assert_eq!(seen, ["n > 0"]);
         prop_assert_eq!(rules.rules()[1].on_fail, OnFail::Fail);

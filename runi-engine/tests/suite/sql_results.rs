@@ -85,7 +85,7 @@ async fn run(sql: &str) -> Result<Vec<RecordBatch>, EngineError> {
     frame
         .collect()
         .await
-        .map_err(|error| QuerySession::failure("Step", &error))
+        .map_err(|error| QuerySession::failure("Step", &error).into())
 }
 
 /// The sorted rows, with spaces between the columns and commas between the rows.

@@ -41,7 +41,7 @@ async fn run_with(
     frame
         .collect()
         .await
-        .map_err(|error| QuerySession::failure("Step", &error))
+        .map_err(|error| QuerySession::failure("Step", &error).into())
 }
 
 async fn run(sql: &str) -> Result<Vec<RecordBatch>, EngineError> {

@@ -208,15 +208,19 @@ impl Coverage {
             if matches!(test.definition, Definition::Golden(..))
                 && let Some(source) = real_rows::source(&case, suite.pipelines)
             {
-                return Err(format!(
-                    "it reads the real rows of `{source}`, and counts would tell about their sensitive values; give it a file of its own"
-                ));
+                return Err(TestError::SensitiveInput {
+                    name: source.to_string(),
+                });
             }
             let mut plan = match &test.definition {
-                Definition::StepExample(step, _) => CoveragePlan::of_step(suite, &test.path, step, Some(&case.pipeline)),
+                Definition::StepExample(step, _) => {
+                    CoveragePlan::of_step(suite, &test.path, step, Some(&case.pipeline))
+                }
                 _ => CoveragePlan::of_scenario(suite, &lookup, &case.pipeline),
             };
-            plan.counters.retain(|(item, counter)| TestVisibility::of(&test.definition).covers(&case.pipeline, item, counter));
+            plan.counters.retain(|(item, counter)| {
+                TestVisibility::of(&test.definition).covers(&case.pipeline, item, counter)
+            });
             Ok((case, plan))
         });
         let counted = parallel::map(jobs, |job: Result<(TestCase, CoveragePlan), TestError>| {
@@ -231,9 +235,9 @@ impl Coverage {
         let mut coverage = Self::default();
         for (test, counted) in tests.iter().zip(counted) {
             match counted {
-                Err(reason) => coverage.uncounted.push(UncountedTest {
+                Err(error) => coverage.uncounted.push(UncountedTest {
                     test: test.name.clone(),
-                    reason,
+                    reason: error.to_string(),
                 }),
                 Ok(counts) => {
                     counts

@@ -275,7 +275,7 @@ fn fields_without_enough_valid_values_are_an_error() {
         ..Contract::new("C")
     };
     let mut sources = [source(&contract, &["n"], &[&["1"], &["2"], &["3"]])];
-    let error = fill(&mut sources).unwrap_err();
+    let error = fill(&mut sources).unwrap_err().to_string();
     assert!(
         error.contains("`code` of `C`") && error.contains("only 2 different valid values"),
         "{error}"

@@ -70,7 +70,9 @@ impl Proposals {
             .filter(|pipeline| selection.has_scenario(&pipeline.slug))
         {
             if let Err(reason) = proposals.add(suite, pipeline, settings, &mut open) {
-                proposals.skipped.push((pipeline.slug.clone(), reason));
+                proposals
+                    .skipped
+                    .push((pipeline.slug.clone(), reason.to_string()));
             }
         }
         proposals.unreached = open.into_iter().collect();

@@ -33,7 +33,7 @@ pub(crate) struct AgentArgs {
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     /// Join a cluster with a join token, or a file that contains one
-    #[arg(long, value_name = "TOKEN|FILE", value_parser = join_token)]
+    #[arg(long, value_name = "TOKEN|FILE", value_parser = parse_join_token)]
     pub join: Option<JoinToken>,
     #[command(flatten)]
     pub own: StateArgs,
@@ -60,7 +60,7 @@ pub(crate) struct StateArgs {
 }
 
 /// A file keeps the token out of the list of processes.
-pub(crate) fn join_token(text: &str) -> Result<JoinToken, String> {
+pub(crate) fn parse_join_token(text: &str) -> Result<JoinToken, String> {
     let path = Path::new(text);
     let file = if path.exists() {
         Some(std::fs::read_to_string(path).map_err(|error| error.to_string())?)

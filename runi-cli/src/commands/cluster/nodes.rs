@@ -2,7 +2,7 @@
 
 use crate::cli::{DataFormat, FormatArgs, Global};
 use crate::cluster::Cluster;
-use crate::commands::cluster::agent::{StateArgs, join_token, runtime};
+use crate::commands::cluster::agent::{StateArgs, parse_join_token, runtime};
 use crate::error::{CommandError, Exit};
 use crate::render::text::{bytes, plural, table};
 use crate::shell::{Shell, Tone};
@@ -22,7 +22,7 @@ use std::time::Duration;
 )]
 pub(crate) struct JoinArgs {
     /// Join token from `runi cluster join-token`, or a file that contains it
-    #[arg(value_name = "TOKEN|FILE", value_parser = join_token)]
+    #[arg(value_name = "TOKEN|FILE", value_parser = parse_join_token)]
     pub token: JoinToken,
     /// Join as an agent instead of a server
     #[arg(long)]

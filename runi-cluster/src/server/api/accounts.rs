@@ -7,7 +7,6 @@ use crate::auth::caller::Caller;
 use crate::auth::oidc::is_secure;
 use crate::auth::rbac::AccessDenied;
 use crate::server::cluster::Cluster;
-use futures::StreamExt;
 use runi_api::{audience, v1 as api};
 use runi_lang::workspace::Permission;
 use runi_lang::workspace::manifest::Identity;

@@ -224,7 +224,7 @@ fn write_deployment(
     let mut transaction = transaction
         .require(&deployment, plan.revision)
         .try_put(&deployment, wanted)?;
-    for (name, revision) in &revisions {
+    for (name, revision) in revisions {
         let stored = match declared.herds.get(name) {
             Some(herd) => StoredHerd {
                 workspace: wanted.workspace.clone(),

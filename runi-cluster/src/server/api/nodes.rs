@@ -6,7 +6,7 @@ use crate::server::cluster::Cluster;
 use crate::store::runs::{active_runs, reserved};
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use runi_api::{audience, v1 as api};
+use runi_api::v1 as api;
 use std::collections::BTreeMap;
 use tonic::{Request, Response, Status};
 

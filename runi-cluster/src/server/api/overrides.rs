@@ -10,7 +10,6 @@ use crate::deploy::overrides::{active, check_limits, overrides_key};
 use crate::server::cluster::Cluster;
 use crate::store::Transaction;
 use crate::util::DAY;
-use prost::Message;
 use prost_types::Timestamp;
 use runi_api::v1::{self as api, Override, Overrides};
 use runi_lang::workspace::Permission;

@@ -15,7 +15,6 @@ use crate::server::cluster::Cluster;
 use crate::server::gitops::short;
 use crate::store::Transaction;
 use crate::util::invalid_argument;
-use prost::Message;
 use runi_api::v1::{self as api, Progress, Repository};
 use runi_lang::workspace::Permission;
 use runi_model::name::slug;

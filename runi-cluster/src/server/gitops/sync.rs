@@ -9,7 +9,6 @@ use crate::server::api::plans::make_plan;
 use crate::store::Transaction;
 use crate::store::table::{Key, Protobuf};
 use bytes::Bytes;
-use prost::Message;
 use runi_api::v1::action::Kind;
 use runi_api::v1::progress::State;
 use runi_api::v1::{Action, MakePlanRequest, Progress, Repository};

@@ -12,7 +12,6 @@ use runi_io::sink::{
 };
 use runi_io::{Blame, StorageError};
 use runi_model::record::RunRecord;
-use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

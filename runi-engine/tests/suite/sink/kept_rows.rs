@@ -9,6 +9,7 @@ use runi_connectors::file_connectors;
 use runi_io::StorageError;
 use runi_io::connector::Connectors;
 use runi_io::sink::{Batch, Ending, Sink, SinkSpec};
+use runi_io::sink::{DynSink, PreparedCommit, TransactionalSink};
 use runi_io::source::ReadOptions;
 use runi_model::ir::WriteMode;
 use std::collections::BTreeMap;

@@ -2,7 +2,6 @@
 
 use super::files::{SchemaFiles, SchemaRef};
 use crate::document::{DocumentNode, DocumentReader, DocumentValue};
-use runi_model::ir::Node;
 use std::collections::{BTreeSet, HashSet};
 
 /// Keywords that do not restrict values, or that are resolved before all others.
@@ -55,7 +54,7 @@ impl<'f> MergedSchema<'f> {
         path: &str,
     ) {
         let mut waiting: Vec<SchemaRef<'f>> = schemas.iter().rev().copied().collect();
-        let mut seen: HashSet<*const Node> = self
+        let mut seen: HashSet<*const DocumentNode> = self
             .layers
             .iter()
             .map(|at| std::ptr::from_ref(at.node))
@@ -80,7 +79,7 @@ impl<'f> MergedSchema<'f> {
             // `waiting` is a stack: push in reverse to keep the order of the text.
             for part in entries
                 .get("allOf")
-                .and_then(Node::list)
+                .and_then(DocumentNode::list)
                 .unwrap_or_default()
                 .iter()
                 .rev()
@@ -106,7 +105,7 @@ impl<'f> MergedSchema<'f> {
             }
 
             for key in ["$dynamicRef", "$recursiveRef"] {
-                if let Some(reference) = entries.get(key).and_then(Node::text) {
+                if let Some(reference) = entries.get(key).and_then(DocumentNode::text) {
                     match files.resolve(at, reference) {
                         Ok(target) => waiting.push(target),
                         Err(why) => add_loss(

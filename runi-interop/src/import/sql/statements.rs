@@ -202,7 +202,7 @@ fn longest_chain(tokens: &[TokenWithSpan]) -> usize {
             Token::Comma => counts.iter_mut().rev().take(1).for_each(|count| *count = 0),
             Token::LParen | Token::LBracket | Token::LBrace => counts.push(0),
             Token::RParen | Token::RBracket | Token::RBrace if counts.len() > 1 => {
-                drop(counts.pop())
+                counts.pop();
             }
             _ => {}
         }
