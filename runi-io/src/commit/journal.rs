@@ -81,6 +81,7 @@ impl PublishJournal {
             seal.iter()
                 .flat_map(|seal| format!("{}\n", seal.to_hex()).into_bytes()),
         );
+
         let (path, mut file) =
             create_locked(&state::create_directory(root, "publish")?, File::try_lock)?;
         let sync = |file: &File| {
@@ -90,6 +91,7 @@ impl PublishJournal {
                 Ok(())
             }
         };
+
         match file.write_all(&text).and_then(|()| sync(&file)) {
             Ok(()) => Ok(Self {
                 path,
@@ -103,6 +105,7 @@ impl PublishJournal {
                 if taken_back.is_ok() {
                     return Err(error);
                 }
+
                 let paths = decision
                     .steps
                     .iter()
@@ -148,6 +151,7 @@ pub(crate) fn recover_abandoned(
     connectors: &Connectors,
 ) -> Result<bool, StorageError> {
     let target = crate::source::local::display_path(home, target);
+
     let recovered = recover_all(home, connectors, PATIENCE).and_then(|recovered| {
         let unfinished = recovered
             .unfinished
@@ -158,6 +162,7 @@ pub(crate) fn recover_abandoned(
             |unfinished| Err(StorageError::Unfinished(unfinished)),
         )
     });
+
     match recovered {
         Err(error) if home == root || matches!(error, StorageError::Busy { .. }) => Err(error),
         // The other workspace will find that the output was changed since, and will not overwrite it.
@@ -176,10 +181,12 @@ fn recover_all(
 ) -> Result<Recovered, StorageError> {
     let mut recovered = Recovered::default();
     let start = Instant::now();
+
     for path in journals(root, "")? {
         let Some(mut file) = open_journal(&path)? else {
             continue;
         };
+
         loop {
             match file.try_lock() {
                 Ok(()) => match recover_journal(root, connectors, &path, &mut file, &mut recovered)
@@ -201,6 +208,7 @@ fn recover_all(
             }
         }
     }
+
     Ok(recovered)
 }
 
@@ -246,14 +254,26 @@ fn read_journal(
         lines.next().unwrap_or_default(),
         lines.next().unwrap_or_default(),
     );
-    let Ok(mut decision) = serde_json::from_slice::<Decision>(text) else {
-        return Ok(None);
+    let is_sealed =
+        blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
+    let mut decision = match serde_json::from_slice::<Decision>(text) {
+        Ok(decision) => decision,
+        // The seal is written last, so this journal is complete and some outputs may be committed.
+        Err(error) if is_sealed => {
+            let why = format!(
+                "another version of Runi wrote this commit journal ({error}); run that version once to complete the commit"
+            );
+            return Err(StorageError::io("read", path)(io::Error::new(
+                io::ErrorKind::InvalidData,
+                why,
+            )));
+        }
+        Err(_) => return Ok(None),
     };
+
     let here = root
         .canonicalize()
         .map_err(StorageError::io("read", root))?;
-    let is_sealed =
-        blake3::Hash::from_hex(given).is_ok_and(|given| seal(root, text) == Some(given));
     let is_copy = decision.root != here && decision.root.exists();
     let doubt = if !is_sealed {
         Some("is not signed with your key".to_owned())
@@ -265,6 +285,7 @@ fn read_journal(
             )
         })
     };
+
     if decision.root != here {
         for Step { prepared, .. } in &mut decision.steps {
             if let Some(sink) = connectors
@@ -275,6 +296,7 @@ fn read_journal(
             }
         }
     }
+
     Ok(Some((decision, doubt)))
 }
 
@@ -290,12 +312,14 @@ fn recover_journal(
     if !path.exists() {
         return Ok(());
     }
+
     if let Some((decision, doubt)) = read_journal(root, connectors, path, file)? {
         let is_trusted = doubt.is_none();
         let record = match logged(root, decision.run.as_ref())? {
             Some(record) => Some(record),
             None => complete(root, connectors, path, &decision, doubt, recovered)?,
         };
+
         // The run may have been killed before it sent its alerts, or while it did.
         if let (Some(record), Some(run)) = (record, &decision.run)
             && record.alerts.is_empty()
@@ -307,6 +331,7 @@ fn recover_journal(
             }
         }
     }
+
     temp::remove(path).map(drop)
 }
 
@@ -329,6 +354,7 @@ fn complete(
             reason,
         });
     }
+
     let outcome = Outcome::of(steps, connectors).map_err(|error| {
         let (missing, cause) = if let StorageError::Incomplete { paths, error } = error {
             (paths, *error)
@@ -345,12 +371,14 @@ fn complete(
             message,
         })
     })?;
+
     let mut record = run.as_ref().map(|run| run.record.clone());
     // Also without a record, so that no file is written silently.
     let slug = record
         .as_ref()
         .map(|record| record.slug.clone())
         .unwrap_or_default();
+
     if let Some(record) = &mut record {
         let refused = outcome
             .unwritten
@@ -359,6 +387,7 @@ fn complete(
         recovered
             .refused
             .extend(refused.map(|output| (slug.clone(), output.clone())));
+
         outcome.describe(record);
         record.completed_at = Some(rfc3339(chrono::Utc::now()));
         RunLog::at(root)
@@ -370,6 +399,7 @@ fn complete(
                 error: Box::new(error),
             })?;
     }
+
     recovered.completed.push(slug);
     Ok(record)
 }
@@ -410,4 +440,28 @@ pub fn sweep(root: &Path, connectors: &Connectors) -> Result<SweepReport, Storag
         publishes,
         files: temp::sweep(root)?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_torn_journal_is_discarded_but_one_in_an_unknown_format_is_kept() {
+        let root = tempfile::tempdir().unwrap();
+        let path = state::create_directory(root.path(), "publish")
+            .unwrap()
+            .join("journal");
+
+        std::fs::write(&path, r#"{"steps": ["#).unwrap();
+        recover(root.path(), &Connectors::default()).unwrap();
+        assert!(!path.exists());
+
+        let text = r#"{"participants": []}"#;
+        let seal = seal(root.path(), text.as_bytes()).unwrap();
+        std::fs::write(&path, format!("{text}\n{}\n", seal.to_hex())).unwrap();
+        let error = recover(root.path(), &Connectors::default()).unwrap_err();
+        assert!(error.to_string().contains("another version"), "{error}");
+        assert!(path.exists());
+    }
 }
