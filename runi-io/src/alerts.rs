@@ -74,6 +74,7 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
             .map(|error| format!("{}: {}", error.code, error.message))
             .collect()
     };
+
     let reasons: [(AlertEvent, Vec<String>); 5] = [
         (
             AlertEvent::Quality,
@@ -102,9 +103,11 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
             },
         ),
     ];
+
     if record.status == RunStatus::Interrupted {
         return Vec::new();
     }
+
     let mut sent = Vec::new();
     for alert in alerts {
         for (on, messages) in &reasons {
@@ -116,6 +119,7 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
             {
                 continue;
             }
+
             let payload = Alert {
                 run_id: &record.run_id,
                 scenario: &record.scenario,
@@ -127,6 +131,7 @@ pub fn send_all(alerts: &[AlertNode], record: &RunRecord, root: &Path) -> Vec<Al
             sent.push(send(alert, &payload, root));
         }
     }
+
     sent
 }
 

@@ -45,6 +45,7 @@ pub fn divide(batch: &RecordBatch, max_rows: usize) -> Vec<RecordBatch> {
             .iter()
             .for_each(|column| weigh(column, &mut weights));
     }
+
     let mut parts = Vec::new();
     let (mut start, mut bytes) = (0, 0);
     for row in 0..rows {
@@ -58,6 +59,7 @@ pub fn divide(batch: &RecordBatch, max_rows: usize) -> Vec<RecordBatch> {
     if start < rows {
         parts.push(batch.slice(start, rows - start));
     }
+
     parts
 }
 
@@ -103,6 +105,7 @@ pub fn at_most(column: &ArrayRef) -> usize {
 pub fn weigh(column: &ArrayRef, weights: &mut [usize]) {
     let fixed = fixed_size(column.data_type());
     weights.iter_mut().for_each(|weight| *weight += fixed);
+
     match column.data_type() {
         DataType::Utf8 => lengths(column.as_string::<i32>().iter(), weights, str::len),
         DataType::LargeUtf8 => lengths(column.as_string::<i64>().iter(), weights, str::len),
@@ -233,6 +236,7 @@ fn items(
     ) else {
         return;
     };
+
     let mut inner = vec![0; end - first];
     weigh(&values.slice(first, end - first), &mut inner);
     let mut sum = 0;
@@ -245,6 +249,7 @@ fn items(
         })
         .collect();
     let before = |position: usize| sums.get(position - first).copied().unwrap_or(sum);
+
     for (weight, range) in weights
         .iter_mut()
         .zip(ranges())
@@ -409,10 +414,12 @@ mod tests {
             Arc::clone(&views),
             None,
         );
+
         assert_eq!(rows(Arc::new(shared), 100), [3, 3, 3, 1]);
         assert_eq!(rows(views, 100), [4, 1]);
         assert_eq!(rows(Arc::new(lists), 100), [1, 1]);
         assert_eq!(rows(Arc::new(Int32Array::from(vec![1; 5])), 2), [2, 2, 1]);
+
         let huge = "x".repeat(20 << 20);
         assert_eq!(
             rows(Arc::new(StringArray::from(vec!["a", &huge, "b"])), 100),
@@ -447,6 +454,7 @@ mod tests {
             weigh(&column, &mut weights);
             weights
         };
+
         let texts = [
             Some("a"),
             None,
@@ -459,6 +467,7 @@ mod tests {
             weights(Arc::new(StringViewArray::from(texts.to_vec())))
         );
         assert_eq!(plain, [17, 16, 16 + 33, 16]);
+
         let list = ListArray::from_iter_primitive::<Int32Type, _, _>([
             Some(vec![Some(1), None]),
             None,
@@ -471,11 +480,13 @@ mod tests {
             weights(Arc::new(ListViewArray::from(list.clone()).slice(1, 3))),
             [16, 16, 20]
         );
+
         let pairs = FixedSizeListArray::from_iter_primitive::<Int32Type, _, _>(
             [Some(vec![Some(1), None]), None, Some(vec![None; 2])],
             2,
         );
         assert_eq!(weights(Arc::new(pairs.slice(1, 2))), [16, 24]);
+
         let runs: RunArray<Int32Type> = texts.into_iter().flat_map(|text| [text; 2]).collect();
         assert_eq!(
             weights(Arc::new(runs.slice(1, 4))),

@@ -104,6 +104,7 @@ fn resolve(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
         .map_err(StorageError::io("read", root))?;
     let confined = Path::new(path).is_relative();
     let mut target = root.join(path);
+
     for _ in 0..MAX_LINKS {
         let name = match target.components().next_back() {
             Some(Component::Normal(name)) => name.to_owned(),
@@ -115,6 +116,7 @@ fn resolve(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
                 ));
             }
         };
+
         let parent = parent(&root, &target, confined)?;
         let real = parent.join(OsStr::new(&name));
         match std::fs::read_link(&real) {
@@ -134,6 +136,7 @@ fn resolve(root: &Path, path: &str) -> Result<PathBuf, StorageError> {
             Err(_) => return Ok(real),
         }
     }
+
     Err(refuse(
         &target,
         io::ErrorKind::InvalidInput,
@@ -164,6 +167,7 @@ fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, Storage
     let real = existing
         .canonicalize()
         .map_err(StorageError::io("read", existing))?;
+
     let inside = real.starts_with(root);
     if confined && !inside {
         return Err(refuse(
@@ -172,9 +176,11 @@ fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, Storage
             "the path is outside of the workspace; use an absolute path",
         ));
     }
+
     if existing == wanted {
         return Ok(real);
     }
+
     let rest = wanted.strip_prefix(existing).unwrap_or(Path::new(""));
     if !rest
         .components()
@@ -186,6 +192,7 @@ fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, Storage
             "the parent directory does not exist",
         ));
     }
+
     let created = real.join(rest);
     if !inside {
         return Err(StorageError::io("write", target)(io::Error::new(
@@ -193,6 +200,7 @@ fn parent(root: &Path, target: &Path, confined: bool) -> Result<PathBuf, Storage
             "the directory does not exist; create it, because Runi only creates directories inside the workspace",
         )));
     }
+
     std::fs::create_dir_all(&created).map_err(StorageError::io("create", &created))?;
     Ok(created)
 }

@@ -134,6 +134,7 @@ fn without_values<'t>(text: &'t str, hides: &dyn Fn(&str) -> bool) -> Cow<'t, st
     else {
         return Cow::Borrowed(text);
     };
+
     let shown = |part: &str| {
         let mut before = part.match_indices('=').filter_map(|(at, _)| part.get(..at));
         let is_hidden = |start: &&str| {
@@ -148,6 +149,7 @@ fn without_values<'t>(text: &'t str, hides: &dyn Fn(&str) -> bool) -> Cow<'t, st
             .find(is_hidden)
             .map_or_else(|| part.to_owned(), |start| format!("{start}={HIDDEN}"))
     };
+
     Cow::Owned(
         directories
             .split('/')

@@ -118,6 +118,7 @@ impl RunLog {
             .open(&self.path)
             .map_err(io("open"))?;
         file.lock().map_err(io("lock"))?;
+
         let (start, text) = last_line(&mut file).map_err(io("read"))?;
         let complete = text
             .iter()
@@ -128,6 +129,7 @@ impl RunLog {
             self.save_torn(torn)?;
             file.set_len(whole).map_err(io("truncate"))?;
         }
+
         let prev = text
             .get(..complete)
             .and_then(last_hash)
@@ -136,6 +138,7 @@ impl RunLog {
             .map_err(StorageError::engine("cannot write the run log"))?;
         let hash = chain_hash(&prev, &body);
         let line = format!("{{\"prev\":\"{prev}\",\"hash\":\"{hash}\",\"record\":{body}}}\n");
+
         let written = file.write_all(line.as_bytes());
         if written.is_err() {
             // A part of the line may be there, for example because the disk is full.
@@ -198,6 +201,7 @@ impl RunLog {
         let text = self.text()?;
         let mut problems = Vec::new();
         let mut prev = GENESIS.to_owned();
+
         for (number, line) in text.lines().enumerate() {
             let mut problem = |message: &str| {
                 problems.push(ChainProblem {
@@ -218,6 +222,7 @@ impl RunLog {
                 }
             }
         }
+
         Ok(problems)
     }
 
@@ -278,6 +283,7 @@ impl LastOutputs {
             .unwrap_or_default();
         let mut by_path: HashMap<String, (String, BatchRecord)> =
             serde_json::from_slice(&stored).unwrap_or_default();
+
         if !lists.is_empty() {
             let last = RunLog::at(root)
                 .records()?
@@ -292,6 +298,7 @@ impl LastOutputs {
                     .iter()
                     .any(|input| rewrites.history(&input.digest).any(|read| read == digest))
             };
+
             for (output, digest, batch) in lists
                 .iter()
                 .filter_map(|list| serde_json::from_str::<Vec<Written>>(list).ok())
@@ -308,6 +315,7 @@ impl LastOutputs {
             state::write_file(&path, &serde_json::to_vec(&by_path).unwrap_or_default())
                 .map_err(StorageError::io("write", &path))?;
         }
+
         Ok(Self(Mutex::new(KnownOutputs { read: 0, by_path })))
     }
 
@@ -319,6 +327,7 @@ impl LastOutputs {
             outputs: Vec<FileRecord>,
             batch: Option<BatchRecord>,
         }
+
         let mut known = runi_model::lock(&self.0);
         let text = RunLog::at(root).bytes(known.read)?;
         for line in text
@@ -342,6 +351,7 @@ impl LastOutputs {
                 );
             }
         }
+
         Ok(known)
     }
 }
@@ -417,6 +427,7 @@ mod tests {
             log.append(&record(id)).unwrap();
         }
         assert_eq!(log.verify().unwrap(), []);
+
         let text = std::fs::read_to_string(&log.path).unwrap();
         std::fs::write(&log.path, text.replace("\"b\"", "\"x\"")).unwrap();
         assert_eq!(
@@ -426,6 +437,7 @@ mod tests {
                 message: "was changed after it was written".to_owned()
             }]
         );
+
         let without: Vec<&str> = text
             .lines()
             .enumerate()
@@ -455,6 +467,7 @@ mod tests {
         }];
         log.append_alerts("a", &sent).unwrap();
         assert_eq!(log.verify().unwrap(), []);
+
         let mut file = OpenOptions::new().append(true).open(&log.path).unwrap();
         file.write_all(b"no record\n").unwrap();
         let contents = log.read().unwrap();
@@ -487,6 +500,7 @@ mod tests {
             }
             .unwrap();
             std::os::unix::fs::symlink(&target, &link).unwrap();
+
             let error = RunLog::at(dir.path()).append(&record("a")).unwrap_err();
             assert!(
                 error.code() == "E0801" && error.to_string().contains("symbolic link"),
@@ -498,6 +512,7 @@ mod tests {
             } else {
                 std::fs::read(&target).unwrap().is_empty()
             });
+
             std::fs::remove_file(&link).unwrap();
             if target.is_dir() {
                 std::fs::remove_dir(&target)

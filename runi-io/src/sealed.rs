@@ -75,6 +75,7 @@ impl SealedFile {
             stored.file.read_exact(&mut block)?;
             block
         };
+
         let changed =
             |_| io::Error::new(io::ErrorKind::InvalidData, "a temporary file was changed");
         let length = self

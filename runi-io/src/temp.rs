@@ -95,6 +95,7 @@ pub(crate) fn create_locked(
             .write(true)
             .open(&path)
             .map_err(StorageError::io("create", &path))?;
+
         match lock(&file) {
             Ok(()) if path.exists() => return Ok((path, file)),
             // A sweep has the lock and removes the file.
@@ -106,6 +107,7 @@ pub(crate) fn create_locked(
         }
         let _ = std::fs::remove_file(&path);
     }
+
     Err(StorageError::io("lock", directory)(io::Error::new(
         io::ErrorKind::WouldBlock,
         "another process locks each new file",
@@ -243,6 +245,7 @@ pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageEr
     else {
         return Ok((0, 0));
     };
+
     let (mut removed, mut left) = (0, 0);
     for entry in entries {
         let path = entry.map_err(StorageError::io("read", &directory))?.path();
@@ -256,6 +259,7 @@ pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageEr
         else {
             continue;
         };
+
         left += 1;
         match list.try_lock() {
             Ok(()) => {}
@@ -266,6 +270,7 @@ pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageEr
         if crate::commit::is_publishing(root, below)? {
             continue;
         }
+
         let mut names = Vec::new();
         list.read_to_end(&mut names)
             .map_err(StorageError::io("read", &path))?;
@@ -279,6 +284,7 @@ pub fn sweep_below(root: &Path, below: &str) -> Result<(usize, usize), StorageEr
             }
         }
     }
+
     Ok((removed, left))
 }
 

@@ -220,6 +220,7 @@ pub fn widens(from: &DataType, to: &DataType) -> bool {
                 .is_some_and(|(to_min, to_max)| to_min <= min && max <= to_max),
         };
     }
+
     match (from, to) {
         (Unknown | Null, _) | (_, Unknown) => true,
         (Boolean, Boolean)
@@ -335,6 +336,7 @@ mod tests {
         let enumeration = |values: &[&str]| {
             DataType::Enum(values.iter().map(|value| (*value).to_owned()).collect())
         };
+
         let yes = [
             (DataType::Int32, DataType::Int64),
             (DataType::UInt32, DataType::Int64),
@@ -350,6 +352,7 @@ mod tests {
         for (from, to) in yes {
             assert!(widens(&from, &to), "{from} fits {to}");
         }
+
         let no = [
             (DataType::Int64, DataType::Int32),
             (DataType::Int64, DataType::UInt64),

@@ -17,6 +17,7 @@ pub fn json_value(array: &ArrayRef, row: usize) -> Result<Value, StorageError> {
     {
         return Ok(Value::Null);
     }
+
     let text = || -> Result<Value, StorageError> {
         Ok(super::text(array, row)?.map_or(Value::Null, Value::String))
     };

@@ -58,12 +58,14 @@ pub fn visit(array: &ArrayRef, each: &mut dyn FnMut(Option<&[u8]>)) -> Result<()
                     each(None);
                     continue;
                 }
+
                 text.clear();
                 write(array, row, &mut text)?;
                 each(Some(text.as_bytes()));
             }
         }
     }
+
     Ok(())
 }
 
@@ -163,6 +165,7 @@ pub(crate) fn write(array: &ArrayRef, row: usize, out: &mut String) -> Result<()
             });
         }
     }
+
     Ok(())
 }
 

@@ -122,6 +122,7 @@ impl Claim {
         let output = name.get(..16).unwrap_or_default().to_owned();
         let path = place.join(DIRECTORY).join(format!("{PREFIX}{output}"));
         list.add(&path)?;
+
         let (mut waits, mut tries) = (0, 0);
         while waits < WAITS && tries < TRIES {
             let (mut file, is_new) = create_in(place, |_| create_or_open(&path))
@@ -144,6 +145,7 @@ impl Claim {
                 }
             }
         }
+
         Err(StorageError::Busy {
             path: target.to_owned(),
         })
@@ -210,6 +212,7 @@ fn clear(
             }
             None => true,
         };
+
     if is_abandoned {
         // The list of these files may be gone, together with the state of the workspace.
         let directory = path.parent().unwrap_or(path);
@@ -224,6 +227,7 @@ fn clear(
             }
         }
     }
+
     remove(path).map(drop)
 }
 

@@ -88,6 +88,7 @@ pub fn publish(
         .iter_mut()
         .map(prepare)
         .collect::<Result<Vec<_>, StorageError>>()?;
+
     let decision = Decision {
         root: root
             .canonicalize()
@@ -101,6 +102,7 @@ pub fn publish(
     }
     let mut journal = journal?;
     journal.outputs = outputs.into_iter().map(|(_, output)| output).collect();
+
     let outcome = Outcome::of(&decision.steps, connectors)?;
     Ok((outcome, journal))
 }

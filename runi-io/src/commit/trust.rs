@@ -84,6 +84,7 @@ fn may_write(root: &Path, target: &Path) -> bool {
         .find(|path| path.symlink_metadata().is_ok());
     let real =
         existing.is_some_and(|existing| existing.canonicalize().is_ok_and(|real| real == existing));
+
     let Ok(inside) = target.strip_prefix(root) else {
         return false;
     };
@@ -97,5 +98,6 @@ fn may_write(root: &Path, target: &Path) -> bool {
         || inside == Path::new("Runi.toml")
         || inside == Path::new("Runi.lock");
     let quarantine = inside.starts_with(Path::new(state::DIRECTORY).join("quarantine"));
+
     plain && real && !own && (quarantine || !is_hidden(inside))
 }

@@ -176,6 +176,7 @@ impl Connectors {
             key: key.as_ref(),
             ..*spec
         };
+
         if let Some(outputs) = &self.outputs {
             let location = outputs.of(spec.location);
             match self.get(&location)?.read(
@@ -189,6 +190,7 @@ impl Connectors {
                 read => return read,
             }
         }
+
         self.get(spec.location)?.read(spec, options)
     }
 

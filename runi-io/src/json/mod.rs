@@ -165,6 +165,7 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
     if from == to {
         return valid(Arc::clone(column));
     }
+
     if is_json(to) {
         let texts = texts(column)?;
         let values: StringViewArray = texts
@@ -178,6 +179,7 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
     if is_json(from) {
         return valid(cast(&texts(column)?, to)?);
     }
+
     let has_same_shape = std::mem::discriminant(from) == std::mem::discriminant(to)
         && parts(from).len() == parts(to).len();
     if !(has_same_shape && (has_json(from) || has_json(to))) {
@@ -190,6 +192,7 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
             },
         )?);
     }
+
     let data = column.to_data();
     let converted = data
         .child_data()
@@ -197,6 +200,7 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
         .zip(parts(to))
         .map(|(part, field)| convert(&make_array(part.clone()), field.data_type()));
     let converted = converted.collect::<Result<Vec<_>, _>>()?;
+
     let offsets = column
         .as_list_opt::<i32>()
         .map(|list| list.value_offsets())
@@ -211,6 +215,7 @@ pub fn convert(column: &ArrayRef, to: &DataType) -> Result<(ArrayRef, BooleanBuf
             .any(|(_, invalid)| range(row).any(|at| invalid.value(at)))
     };
     let invalid = BooleanBuffer::collect_bool(rows, |row| column.is_valid(row) && has_invalid(row));
+
     let children = converted.iter().map(|(part, _)| part.to_data()).collect();
     Ok((
         make_array(

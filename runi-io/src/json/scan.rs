@@ -125,11 +125,13 @@ impl<'a> Scanner<'a> {
         if depth >= MAX_DEPTH {
             return Err("nests deeper than 128 levels".to_owned());
         }
+
         self.at += 1;
         if self.space() == Some(b'}') {
             self.at += 1;
             return Ok(());
         }
+
         loop {
             if self.space() != Some(b'"') {
                 return Err(self.wrong("a key"));
@@ -138,12 +140,14 @@ impl<'a> Scanner<'a> {
                 Some(key) => key,
                 None => self.string()?,
             };
+
             if self.space() != Some(b':') {
                 return Err(self.wrong("`:`"));
             }
             self.at += 1;
             let value = self.value(depth + 1)?;
             entries.entry(key, value);
+
             match self.space() {
                 Some(b',') => self.at += 1,
                 Some(b'}') => {
@@ -198,6 +202,7 @@ impl<'a> Scanner<'a> {
                 } else {
                     self.array(ignore as fn(Cell), depth)?;
                 }
+
                 Ok(Cell::new(Kind::Nested, start, self.at))
             }
             _ => Err(self.wrong("a value")),
@@ -381,6 +386,7 @@ mod tests {
             "{\"a\"",
             "\"\\u12\"",
         ];
+
         for text in texts
             .into_iter()
             .map(str::to_owned)

@@ -102,6 +102,7 @@ fn comparable(column: &ArrayRef, ty: &DataType) -> Result<ArrayRef, ArrowError> 
     } else {
         cast(column, ty)?
     };
+
     Ok(match ty {
         DataType::Float32 => Arc::new(
             column
@@ -201,6 +202,7 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
     } else {
         u64::MAX
     };
+
     // Each type of numbers and times fits into one of these, but large unsigned integers do not fit into the second one.
     if *column.data_type() == DataType::UInt64 {
         return Ok(column
@@ -209,6 +211,7 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
             .map(|value| value.unwrap_or(null))
             .collect());
     }
+
     if column.data_type().is_floating() {
         let floats = cast(column, &DataType::Float64).map_err(error())?;
         // The bits of positive floats have their order, and those of negative ones the reverse order.
@@ -225,6 +228,7 @@ pub fn ranks(column: &ArrayRef, policy: Policy) -> Result<Vec<u64>, StorageError
             .map(|value| value.map_or(null, rank))
             .collect());
     }
+
     // Only numbers of days cannot be cast directly.
     let days = if *column.data_type() == DataType::Date32 {
         &cast(column, &DataType::Int32).map_err(error())?

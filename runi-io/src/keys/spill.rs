@@ -58,6 +58,7 @@ impl Partitions {
             let Some(entries) = self.entries.get_mut(partition) else {
                 continue;
             };
+
             if entries.capacity() - entries.len() < new.len() {
                 // Doubling the capacity could exceed the memory limit.
                 entries.reserve_exact(
@@ -67,6 +68,7 @@ impl Partitions {
                         .max(new.len()),
                 );
             }
+
             entries.extend_from_slice(new);
             if entries.len() >= self.partition_limit {
                 self.write_out(partition)?;
@@ -82,6 +84,7 @@ impl Partitions {
             .get_mut(partition)
             .map(std::mem::take)
             .unwrap_or_default();
+
         if let Some(spill) = &mut self.spill {
             for block in spill
                 .blocks
@@ -103,6 +106,7 @@ impl Partitions {
                 );
             }
         }
+
         Ok(Entries {
             width: self.width,
             words,
@@ -129,6 +133,7 @@ impl Partitions {
                 })
             }
         };
+
         let bytes = entries.drain(..).flat_map(u64::to_le_bytes).collect();
         let block = spill
             .file

@@ -70,6 +70,7 @@ pub fn existing_key(
             message: message.to_owned(),
         });
     }
+
     if origins.get(reference) == Some(&SecretOrigin::Generated)
         && !state::readable_path(root, &generated_name(reference))?.exists()
     {
@@ -81,6 +82,7 @@ pub fn existing_key(
             message,
         });
     }
+
     find_key(reference, origins, root)
 }
 
@@ -134,6 +136,7 @@ pub(crate) fn read_secret(
         reference: reference.to_owned(),
         message,
     };
+
     Ok(Zeroizing::new(match origin {
         None => {
             return Err(fail(
@@ -185,6 +188,7 @@ fn generated(
     })?;
     let seal = |key: &[u8]| owner.seal("secret", &[reference.as_bytes(), b"\0", key].concat());
     let path = state::writable_path(root, &generated_name(reference))?;
+
     let read_key = || -> std::io::Result<Option<Vec<u8>>> {
         let text = std::fs::read(&path)?;
         let (key, given) = text
@@ -203,11 +207,13 @@ fn generated(
             ))
         })
     };
+
     match read_key() {
         Ok(key) => return trusted(key),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => return Err(StorageError::io("read", &path)(error)),
     }
+
     let folder = state::create_directory(root, "secrets")?;
     let mut file =
         tempfile::NamedTempFile::new_in(&folder).map_err(StorageError::io("create", &folder))?;
@@ -221,6 +227,7 @@ fn generated(
     file.write_all(text.as_bytes())
         .and_then(|()| file.as_file().sync_all())
         .map_err(StorageError::io("write", &path))?;
+
     // Temporary files have the mode 0600, and the rename keeps it. If another process was faster, use its key.
     match file.persist_noclobber(&path) {
         Ok(_) => Ok(key.into_bytes()),

@@ -139,6 +139,7 @@ impl Batch {
         } else {
             is_same
         };
+
         let later = if self.is_only {
             "choose later intervals with `--start`, "
         } else {
@@ -169,6 +170,7 @@ impl Batch {
             lacks_columns,
         } = table;
         let is_append = *mode == WriteMode::Append;
+
         if let Some(PositionChange {
             refilled,
             is_idle,
@@ -190,6 +192,7 @@ impl Batch {
                 );
             }
         }
+
         if let Some(PositionChange { start, found, .. }) = &self.position
             && let Some(found) = found.get(sink)
         {
@@ -217,6 +220,7 @@ impl Batch {
                 );
             }
         }
+
         let is_needed = self.is_anew || self.new_position().is_some();
         let is_same = |last: LastBatch| {
             self.identity.is_some() && last.has_same_inputs && last.has_same_scenario && !is_needed
@@ -225,6 +229,7 @@ impl Batch {
         if self.reads_itself && !again && last.is_some_and(is_same) {
             return Ok(Decision::Skip);
         }
+
         let is_compared = self.identity.is_some()
             && mode.keeps_rows()
             && !(self.reads_itself && is_append)

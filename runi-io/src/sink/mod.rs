@@ -70,6 +70,7 @@ impl<'a> SinkSpec<'a> {
         if !self.mode.keeps_rows() || self.metadata.iter().all(|(key, _)| key != CONTRACT) {
             return Ok(());
         }
+
         let stored = self
             .schema
             .fields()
@@ -95,6 +96,7 @@ impl<'a> SinkSpec<'a> {
             };
             return Err(StorageError::sink(self.name, why));
         }
+
         Ok(())
     }
 
@@ -117,6 +119,7 @@ impl<'a> SinkSpec<'a> {
     ) -> Self {
         let contracts = || sink.contract.iter().map(|binding| &binding.contract);
         let renamed = contracts().flat_map(|contract| &contract.renamed);
+
         Self {
             name: &sink.name,
             location: &sink.location,

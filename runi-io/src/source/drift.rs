@@ -182,6 +182,7 @@ pub fn of_plugin(spec: &SourceSpec<'_>, found: Vec<Drift>, pages: usize) -> Vec<
         !matches!(drift, Drift::Missing { .. })
             || found.iter().filter(|other| *other == drift).count() == pages
     };
+
     let (mut seen, mut kept) = (std::collections::BTreeSet::new(), Vec::new());
     for drift in found
         .iter()
@@ -208,6 +209,7 @@ pub fn of_plugin(spec: &SourceSpec<'_>, found: Vec<Drift>, pages: usize) -> Vec<
             },
         );
     }
+
     kept
 }
 
@@ -241,6 +243,7 @@ impl ColumnMatch {
             .collect();
         let present: HashSet<&str> = columns.iter().map(String::as_str).collect();
         let old_names = old_names(contract);
+
         let mut is_matched = vec![false; contract.fields.len()];
         let mut extra = Vec::new();
         for (position, column) in columns.iter().enumerate() {
@@ -251,6 +254,7 @@ impl ColumnMatch {
                     .copied()
                     .filter(|field| !present.contains(fields.get(*field)))
             });
+
             // Two columns can have an old name of the same field. Only the first one is used.
             let field = field.filter(|field| {
                 is_matched
@@ -269,6 +273,7 @@ impl ColumnMatch {
             }
             matched.fields.push(field);
         }
+
         // A file without any known column probably has no header, and the names of its columns are values. The same applies if a sensitive
         // field is missing.
         let sensitive: HashSet<String> = contract.sensitive_fields().into_iter().collect();
@@ -286,6 +291,7 @@ impl ColumnMatch {
                 .iter_mut()
                 .for_each(|column| HIDDEN.clone_into(column));
         }
+
         let missing = missing.into_iter().map(|field| Drift::Missing {
             field: field.name.clone(),
             required: field.is_required(),
@@ -294,6 +300,7 @@ impl ColumnMatch {
             .chain(std::mem::take(&mut matched.drift))
             .chain(missing)
             .collect();
+
         let actual: Vec<usize> = matched.fields.iter().copied().flatten().collect();
         if !actual.is_sorted() {
             let name = |index: &usize| field_name(contract, *index);
@@ -305,6 +312,7 @@ impl ColumnMatch {
             };
             matched.drift.push(drift);
         }
+
         matched
     }
 
@@ -337,6 +345,7 @@ pub fn old_names(contract: &Contract) -> HashMap<&str, usize> {
     if contract.renamed.is_empty() {
         return names;
     }
+
     let now = chrono::Utc::now().date_naive();
     let today = (now.year(), now.month(), now.day());
     let until = |date: Date| {
@@ -346,6 +355,7 @@ pub fn old_names(contract: &Contract) -> HashMap<&str, usize> {
             u32::from(date.day),
         )
     };
+
     let fields: HashMap<&str, usize> = contract
         .fields
         .iter()
@@ -361,5 +371,6 @@ pub fn old_names(contract: &Contract) -> HashMap<&str, usize> {
             names.entry(rule.from.as_str()).or_insert(*field);
         }
     }
+
     names
 }

@@ -161,6 +161,7 @@ impl DataFile {
 pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> {
     let pattern = spec.location.path.as_str();
     let full = resolve(spec)?;
+
     let mut paths = Vec::new();
     if full.is_dir() {
         walk(&full, false, &mut paths)?;
@@ -178,10 +179,12 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
     } else if is_glob(pattern) {
         paths = glob(spec)?;
     }
+
     paths.par_sort_unstable();
     if paths.is_empty() {
         return Err(no_input(spec));
     }
+
     // A file that is not a link is where its directory is. To follow all links for each of 100,000 files would take seconds.
     let mut directories: Vec<&Path> = paths.iter().filter_map(|path| path.parent()).collect();
     directories.dedup();
@@ -189,6 +192,7 @@ pub fn list_files(spec: &SourceSpec<'_>) -> Result<Vec<DataFile>, StorageError> 
         .into_iter()
         .filter(|directory| check_inside(spec, directory).is_err())
         .collect();
+
     let file = |path: &PathBuf| match path.symlink_metadata() {
         Ok(found)
             if found.is_file()
@@ -328,6 +332,7 @@ fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, StorageError> {
         .collect();
     let matcher = matcher(&rest.to_string_lossy())
         .ok_or_else(|| spec.bad_input(&spec.location.path, "is not a valid glob pattern"))?;
+
     let base = spec.root.join(fixed);
     let mut paths = Vec::new();
     if base.is_dir() {
@@ -339,6 +344,7 @@ fn glob(spec: &SourceSpec<'_>) -> Result<Vec<PathBuf>, StorageError> {
         path.strip_prefix(&base)
             .is_ok_and(|path| matcher.is_match(path))
     });
+
     reject_delta_table(spec, &base, &paths)?;
     Ok(paths)
 }

@@ -154,6 +154,7 @@ impl<'a> SourceSpec<'a> {
                     .trim_start_matches("part-")
                     .starts_with(|c: char| c.is_ascii_digit())
         };
+
         for found in files
             .iter()
             .map(path)
@@ -171,6 +172,7 @@ impl<'a> SourceSpec<'a> {
                 return Err(self.bad_input(directory, message));
             }
         }
+
         files.retain(|file| format.has_file(&path(file)));
         Ok(files)
     }

@@ -146,6 +146,7 @@ impl ReadBefore {
                     .contains_key(&hidden_name(&file.name, content))
             }));
         }
+
         let Some(Seen::File { bytes, digest, at }) = self.read.files.get(&*file.name) else {
             return Ok(false);
         };
@@ -158,6 +159,7 @@ impl ReadBefore {
         if file.changed_at().is_some_and(|changed| changed < time(*at)) {
             return Ok(true);
         }
+
         let is_same = rewrites
             .history(&content(file)?)
             .any(|content| content == digest);
