@@ -313,7 +313,7 @@ const REASONS: &[(&str, &str)] = &[
     ),
     (
         "C002",
-        "datacontract-cli does not compare which texts two patterns match. It grades every change of a pattern as UNDETERMINED.",
+        "datacontract-cli does not compare which strings two patterns match. It grades every change of a pattern as UNDETERMINED.",
     ),
     (
         "D002",
@@ -326,7 +326,7 @@ const REASONS: &[(&str, &str)] = &[
     ("G001", "datacontract-cli does not test classifications."),
     (
         "G002",
-        "datacontract-cli does not test classifications, so it grades this as INFO. Runi refuses it under every mode.",
+        "datacontract-cli does not test classifications, so it grades this as INFO. Runi rejects it under every mode.",
     ),
     (
         "L002",
