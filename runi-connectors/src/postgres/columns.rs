@@ -202,6 +202,10 @@ impl NewColumn {
         match ty {
             // For `char(n)` and `inet`, the output differs from a cast. Sources can return either.
             "text" => format!("{sent} not in (({stored})::text, concat({stored}))"),
+            // A `real` only approximates 0.1, but so does the input, and readers get `0.1` back.
+            "double precision" if self.is_float => {
+                format!("{sent} not in (({stored})::float8, ({stored})::text::float8)")
+            }
             // Few types have a direct cast to `jsonb`.
             "jsonb" => format!("({stored})::text::jsonb is distinct from {sent}"),
             // A direct cast from a float would itself round, to 6 or 15 digits.

@@ -70,7 +70,8 @@ impl<'a> Store<'a> {
         }
         let path = whole.location.path.trim_end_matches('/');
         let files = match whole.location.format {
-            Format::Delta => Location::new(format!("{path}/**/*.parquet"), Format::parquet()),
+            // Only the names matter. A Parquet source would reject the files of a Delta table.
+            Format::Delta => Location::new(format!("{path}/**/*.parquet"), Format::Arrow),
             _ => whole.files(),
         };
         let depth = path.trim_start_matches("./").split('/').count();

@@ -388,7 +388,7 @@ DOMAINS = "create domain code as varchar(3); create domain codes as code[]; crea
             '["2026-01-01T10:00:00"]',
         ),
         ("json", "varchar(3)[]", '["abc"]', "{abc}", '["abcdef"]'),
-        ("float64", "real", "1.5", "1.5", "20000001.25"),
+        ("float64", "real", "0.1", "0.1", "20000001.25"),
         ("int64", "double precision", "7", "7", "9007199254740993"),
         ("decimal(20, 2)", "double precision", "0.1", "0.1", "123456789012345678.91"),
         ("decimal(12, 2)", "share", "12345.25", "12345.25", "20000001.25"),
