@@ -8,4 +8,5 @@ pub(crate) mod partitioned;
 pub(crate) mod staged;
 pub(crate) mod staging;
 pub(crate) mod tls;
+pub(crate) mod transaction;
 pub(crate) mod versions;

@@ -6,10 +6,11 @@
 use super::Table;
 use super::catalog::{Relation, UNDERLYING_RELATIONS};
 use super::columns::NewColumn;
-use super::session::{Session, StagedRows, refusal};
+use super::session::{Session, StagedRows};
+use crate::common::transaction::cascade_refusal;
+use crate::common::transaction::refusal;
 use crate::common::versions::versions_query;
 use runi_io::StorageError;
-use runi_io::connector::cascade_refusal;
 use runi_io::rows::DELETED;
 use runi_model::ir::{VALID_FROM, WriteMode};
 use runi_model::sql::quote_name;

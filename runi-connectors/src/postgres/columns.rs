@@ -6,6 +6,26 @@ use runi_io::json::is_json_list;
 use runi_model::sql::quote_name;
 use serde::{Deserialize, Serialize};
 
+/// Why a table cannot store the columns of a sink.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ColumnError {
+    #[error("column `{0}`: PostgreSQL has no nanoseconds; use microseconds")]
+    Nanoseconds(String),
+    #[error("column `{0}`: PostgreSQL has no such type; cast it, for example to `string`")]
+    UnsupportedType(String),
+    #[error("the table needs a value in the column `{0}`, which the sink does not write")]
+    Required(String),
+    #[error("the database computes the column `{0}`, so it cannot be written")]
+    Generated(String),
+    #[error("the column `{0}` is no longer an array")]
+    NotAnArray(String),
+    #[error(
+        "the column `{name}` has no time zone, so it would not keep times in `{zone}`; write them \
+         in UTC or without a zone, or change the column to `timestamptz`"
+    )]
+    NoTimeZone { name: String, zone: String },
+}
+
 /// A column of the staged rows.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct StagedColumn {
@@ -16,15 +36,14 @@ pub(super) struct StagedColumn {
 }
 
 impl StagedColumn {
-    pub(super) fn new(field: &Field, target: Option<&Relation>) -> Result<Self, String> {
+    pub(super) fn new(field: &Field, target: Option<&Relation>) -> Result<Self, ColumnError> {
         let name = field.name().clone();
-        let sql_type = |ty| sql_type(ty).map_err(|why| format!("column `{name}`: {why}"));
         let mut columns = target.iter().flat_map(|target| &target.columns);
         let is_array = columns.any(|column| column.name == name && column.is_array);
 
-        let ty = sql_type(field.data_type())?;
+        let ty = sql_type(&name, field.data_type())?;
         let element = match field.data_type() {
-            DataType::List(item) if is_array => Some(sql_type(item.data_type())?),
+            DataType::List(item) if is_array => Some(sql_type(&name, item.data_type())?),
             _ => None,
         };
         Ok(Self { name, ty, element })
@@ -66,12 +85,11 @@ pub(super) struct NewColumn {
     is_float: bool,
 }
 
-/// # Errors
-/// A sentence for the user, if the target cannot take rows with these columns.
+/// Matches the staged columns with those of the target.
 pub(super) fn compare(
     staged: &[StagedColumn],
     target: Option<&Relation>,
-) -> Result<Vec<NewColumn>, String> {
+) -> Result<Vec<NewColumn>, ColumnError> {
     let is_missing = |column: &&TableColumn| {
         column.is_required
             && !column.has_default
@@ -82,10 +100,7 @@ pub(super) fn compare(
         .flat_map(|target| &target.columns)
         .find(is_missing)
     {
-        return Err(format!(
-            "the table needs a value in the column `{}`, which the sink does not write",
-            missing.name
-        ));
+        return Err(ColumnError::Required(missing.name.clone()));
     }
     staged
         .iter()
@@ -94,7 +109,7 @@ pub(super) fn compare(
 }
 
 /// A column without a zone gets times in UTC, but a source reads them in the zone of its field.
-pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), String> {
+pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), ColumnError> {
     for TableColumn { name, .. } in target
         .columns
         .iter()
@@ -109,23 +124,23 @@ pub(super) fn check_zones(schema: &Schema, target: &Relation) -> Result<(), Stri
         if let Ok(DataType::Timestamp(_, Some(zone))) = scalar
             && !["UTC", "Etc/UTC", "+00:00"].contains(&&**zone)
         {
-            return Err(format!(
-                "the column `{name}` has no time zone, so it would not keep times in `{zone}`; write them in UTC or without a zone, or change \
-                 the column to `timestamptz`"
-            ));
+            return Err(ColumnError::NoTimeZone {
+                name: name.clone(),
+                zone: zone.to_string(),
+            });
         }
     }
     Ok(())
 }
 
 impl NewColumn {
-    fn new(staged: &StagedColumn, target: Option<&Relation>) -> Result<Self, String> {
+    fn new(staged: &StagedColumn, target: Option<&Relation>) -> Result<Self, ColumnError> {
         let (name, own) = (staged.name.clone(), staged.ty.clone());
         let column =
             target.and_then(|target| target.columns.iter().find(|column| column.name == name));
         let conversion = match (&staged.element, column.filter(|column| column.is_array)) {
             (Some(element), Some(_)) => Conversion::ListToArray(element.clone()),
-            (Some(_), None) => return Err(format!("the column `{name}` is no longer an array")),
+            (Some(_), None) => return Err(ColumnError::NotAnArray(name)),
             (None, Some(array)) if own == "jsonb" && array.has_json() => {
                 Conversion::JsonToArray("jsonb_array_elements")
             }
@@ -146,9 +161,7 @@ impl NewColumn {
             });
         };
         if column.is_generated {
-            return Err(format!(
-                "the database computes the column `{name}`, so it cannot be written"
-            ));
+            return Err(ColumnError::Generated(name));
         }
         Ok(Self {
             name,
@@ -227,7 +240,7 @@ fn typed_array(list: &str, element: &str) -> String {
 }
 
 /// The type of a new column, as the catalog writes it.
-fn sql_type(ty: &DataType) -> Result<String, &'static str> {
+fn sql_type(column: &str, ty: &DataType) -> Result<String, ColumnError> {
     Ok(match ty {
         DataType::Boolean => "boolean",
         DataType::Int8 | DataType::Int16 | DataType::UInt8 => "smallint",
@@ -249,12 +262,12 @@ fn sql_type(ty: &DataType) -> Result<String, &'static str> {
         DataType::Date32 | DataType::Date64 => "date",
         DataType::Time32(_) | DataType::Time64(_) => "time without time zone",
         DataType::Timestamp(TimeUnit::Nanosecond, _) => {
-            return Err("PostgreSQL has no nanoseconds; use microseconds");
+            return Err(ColumnError::Nanoseconds(column.to_owned()));
         }
         DataType::Timestamp(_, None) => "timestamp without time zone",
         DataType::Timestamp(_, Some(_)) => "timestamp with time zone",
         ty if ty.is_nested() => "jsonb",
-        _ => return Err("PostgreSQL has no such type; cast it, for example to `string`"),
+        _ => return Err(ColumnError::UnsupportedType(column.to_owned())),
     }
     .to_owned())
 }

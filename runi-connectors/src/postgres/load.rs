@@ -125,60 +125,27 @@ impl Load {
                 "/other"
             },
         );
-        // Earlier versions have logged the loads under the name of the sink.
-        let named = state::series(
-            &batch.series,
-            &format!(
-                "{}{}",
-                self.sink,
-                if batch.identity.is_some() {
-                    ""
-                } else {
-                    "/other"
-                }
-            ),
-        );
         (self.inputs, self.scenario) = batch
             .identity
             .clone()
             .map(|identity| (identity.inputs, identity.scenario))
             .unzip();
+
         let target = self.hold(session)?;
         self.is_new = target.is_none();
         let lacks_columns = columns::compare(&self.columns, target.as_ref())
             .is_ok_and(|columns| columns.iter().any(|column| column.is_new));
         (self.before, self.before_in_series) = self.last(session)?;
-        let positions = state::series(&batch.series, "");
-        let position = if batch.position.is_some() {
-            state::position(session, &self.table, &positions, "id")?
-        } else {
-            None
-        };
-        self.positions.extend(
-            batch
-                .new_position()
-                .map(|new| Position::new(positions, new)),
-        );
-        if let Some(id) = batch.mask_keys.get(&self.sink).copied() {
-            let stored = state::position(session, &self.table, MASK_KEY, "id")?;
-            batch
-                .check_mask_key(&self.sink, stored)
-                .map_err(|why| StorageError::sink(&self.sink, why))?;
-            self.positions.push(Position::new(
-                MASK_KEY.to_owned(),
-                &NewPosition {
-                    id,
-                    bytes: Default::default(),
-                },
-            ));
-        }
+        let position = self.plan_checkpoints(session, batch)?;
+
         let earlier = session.query(
             format!(
-                "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and series in ($2, $3) \
+                "select number, rows, inputs, scenario from {STATE}.loads where target = $1 and series = $2 \
                  order by number desc limit 1"
             ),
-            &[&self.table.to_string(), &self.series, &named],
+            &[&self.table.to_string(), &self.series],
         )?;
+
         // Somebody may have emptied the table to load it again.
         let has_rows = !self.is_new
             && !session
@@ -186,20 +153,9 @@ impl Load {
                 .is_empty();
         let adds_to_rows = has_rows && self.mode == WriteMode::Append && !self.again;
         if earlier.is_empty() && adds_to_rows && target.is_some_and(|target| target.takes_copy) {
-            // A table that was renamed has the rows of a load into another one.
-            let query = format!(
-                "select inputs from (select distinct on (target) number, inputs, xmin as mark from {STATE}.loads \
-                 where series = $1 and run <> $2 order by target, number desc) l, \
-                 lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc limit 1",
-                self.table
-            );
-            if let Some(row) = session.query(query, &[&self.series, &self.run])?.first() {
-                let inputs = row.try_get(0).map_err(failed)?;
-                batch
-                    .check_inherited(&self.sink, inputs, position)
-                    .map_err(|why| StorageError::sink(&self.sink, why))?;
-            }
+            self.check_renamed(session, batch, position)?;
         }
+
         let last = earlier.first().map(|row| {
             let earlier = Earlier {
                 number: row.try_get("number")?,
@@ -221,6 +177,7 @@ impl Load {
             has_rows,
             lacks_columns,
         };
+
         let decided = batch.decide(&self.sink, &self.mode, self.again, found);
         match decided.map_err(|why| StorageError::sink(&self.sink, why))? {
             Decision::Skip => self.is_unchanged = true,
@@ -230,6 +187,62 @@ impl Load {
                 }
             }
             Decision::Write => {}
+        }
+        Ok(())
+    }
+
+    /// Notes the checkpoint and the mask key to store, and returns the ID of the current checkpoint.
+    fn plan_checkpoints(
+        &mut self,
+        session: &Session,
+        batch: &Batch,
+    ) -> Result<Option<i64>, StorageError> {
+        let positions = state::series(&batch.series, "");
+        let position = if batch.position.is_some() {
+            state::position(session, &self.table, &positions, "id")?
+        } else {
+            None
+        };
+        self.positions.extend(
+            batch
+                .new_position()
+                .map(|new| Position::new(positions, new)),
+        );
+
+        if let Some(id) = batch.mask_keys.get(&self.sink).copied() {
+            let stored = state::position(session, &self.table, MASK_KEY, "id")?;
+            batch
+                .check_mask_key(&self.sink, stored)
+                .map_err(|why| StorageError::sink(&self.sink, why))?;
+            self.positions.push(Position::new(
+                MASK_KEY.to_owned(),
+                &NewPosition {
+                    id,
+                    bytes: Default::default(),
+                },
+            ));
+        }
+        Ok(position)
+    }
+
+    /// Fails if the table already received this batch under an earlier name.
+    fn check_renamed(
+        &self,
+        session: &Session,
+        batch: &Batch,
+        position: Option<i64>,
+    ) -> Result<(), StorageError> {
+        let query = format!(
+            "select inputs from (select distinct on (target) number, inputs, xmin as mark from {STATE}.loads \
+             where series = $1 and run <> $2 order by target, number desc) l, \
+             lateral (select from {} t where t.xmin = l.mark limit 1) found order by number desc limit 1",
+            self.table
+        );
+        if let Some(row) = session.query(query, &[&self.series, &self.run])?.first() {
+            let inputs = row.try_get(0).map_err(|error| session.failed(&error))?;
+            batch
+                .check_inherited(&self.sink, inputs, position)
+                .map_err(|why| StorageError::sink(&self.sink, why))?;
         }
         Ok(())
     }
@@ -296,6 +309,9 @@ impl Load {
         if self.is_unchanged {
             return Ok(Ending::NotWritten(NotWritten::Unchanged));
         }
+
+        // The subtransaction identifies the rows of this load; see `provenance`.
+        session.execute("savepoint load")?;
         let (table, target) = (&self.table, self.hold(session)?);
         if !session
             .query(
@@ -306,6 +322,7 @@ impl Load {
         {
             return Ok(Ending::Published);
         }
+
         let Some(rows) = rows()? else {
             return Ok(Ending::NotWritten(NotWritten::Deleted));
         };
@@ -334,8 +351,8 @@ impl Load {
         }
 
         let target = target.as_ref();
-        let columns =
-            columns::compare(&self.columns, target).map_err(|why| session.refuses(why))?;
+        let columns = columns::compare(&self.columns, target)
+            .map_err(|why| session.refuses(why.to_string()))?;
         Changes {
             table,
             target,

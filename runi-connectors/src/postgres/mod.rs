@@ -21,6 +21,7 @@ mod transaction;
 mod write;
 
 use crate::common::connections::{InUse, Login, in_use};
+use crate::common::transaction::Transactions;
 use load::Load;
 use runi_io::StorageError;
 use runi_io::connector::{
@@ -37,7 +38,6 @@ use snapshot::Snapshot;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use transaction::Transaction;
 
 /// The databases of an environment.
 #[derive(Debug)]
@@ -54,8 +54,7 @@ struct Databases {
     root: PathBuf,
     /// The connections that hold claims, by name.
     holders: InUse<String, Session>,
-    /// By connection and run.
-    transactions: InUse<(String, String), Transaction>,
+    transactions: Transactions<Session>,
 }
 
 impl Postgres {
@@ -67,7 +66,7 @@ impl Postgres {
             secrets,
             root,
             holders: Mutex::default(),
-            transactions: Mutex::default(),
+            transactions: Transactions::new(),
         });
         Self {
             databases,
@@ -194,7 +193,9 @@ impl TransactionalSink for Postgres {
     }
 
     fn commit(&self, prepared: Vec<Load>) -> Vec<Result<Ending, StorageError>> {
-        transaction::publish_all(prepared, &self.databases)
+        self.databases
+            .transactions
+            .commit(&*self.databases, &prepared)
     }
 }
 

@@ -219,7 +219,7 @@ impl Session {
         }
     }
 
-    /// The error for rows that the table does not accept. [`refusal`] finds the reason again.
+    /// The error for rows that the table does not accept. `refusal` finds the reason again.
     pub(super) fn refuses(&self, why: String) -> StorageError {
         StorageError::io(self.action, &self.address)(io::Error::new(ErrorKind::InvalidData, why))
     }
@@ -242,19 +242,6 @@ impl Session {
             .map_err(StorageError::io(self.action, &self.address))?
             .spawn(task);
         Ok(())
-    }
-}
-
-/// Why a table does not accept rows.
-///
-/// # Errors
-/// `error` itself, if it has another cause. Then the same rows may be accepted later.
-pub(super) fn refusal(error: StorageError) -> Result<String, StorageError> {
-    match error {
-        StorageError::Io { source, .. } if source.kind() == ErrorKind::InvalidData => {
-            Ok(source.to_string())
-        }
-        other => Err(other),
     }
 }
 

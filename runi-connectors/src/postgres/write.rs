@@ -1,16 +1,17 @@
 //! Stages the rows of a sink in a file of the workspace, from which a transaction copies them later.
 
 use super::claim::Claim;
-use super::columns::{self, StagedColumn};
+use super::columns::{self, ColumnError, StagedColumn};
 use super::load::Load;
-use super::session::refusal;
-use super::transaction::Transaction;
+use super::session::{Session, StagedRows};
 use super::{Databases, Table, catalog, state};
 use crate::common::staged;
+use crate::common::transaction::{RunTransaction, TransactionDriver, refusal};
 use arrow::datatypes::{Fields, Schema};
 use runi_io::StorageError;
 use runi_io::sink::{Batch, Published, Sink, SinkSpec};
 use runi_model::sql::quote_name;
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -19,7 +20,7 @@ struct Stage {
     load: Load,
     interrupt: Arc<AtomicBool>,
     /// It has the changes of the load after they are prepared. The server undoes them when its last sink is dropped without a commit.
-    transaction: Option<Arc<Transaction>>,
+    transaction: Option<Arc<RunTransaction<Session>>>,
     claim: Claim,
 }
 
@@ -31,9 +32,10 @@ pub(super) fn open(
     databases: &Arc<Databases>,
 ) -> Result<Box<dyn Sink<Load>>, StorageError> {
     let address = spec.location.path.as_str();
-    let refused = |message: String| StorageError::sink(spec.name, message);
+    let refused = |error: ColumnError| StorageError::sink(spec.name, error.to_string());
     let claim = Claim::take(databases, connection, address, &table)?;
     state::create(&claim.session, spec.name)?;
+
     let target = catalog::find(&claim.session, &table)?;
     if target.is_none()
         && claim
@@ -45,11 +47,15 @@ pub(super) fn open(
             .is_empty()
     {
         let schema = &table.schema;
-        return Err(refused(format!(
-            "the schema `{schema}` does not exist; create it with `create schema {}`",
-            quote_name(schema)
-        )));
+        return Err(StorageError::sink(
+            spec.name,
+            format!(
+                "the schema `{schema}` does not exist; create it with `create schema {}`",
+                quote_name(schema)
+            ),
+        ));
     }
+
     let columns = spec
         .schema
         .fields()
@@ -109,10 +115,32 @@ impl Stage {
         } = self;
         (load.rows, load.digest) = (written.rows, written.digest.clone());
         claim.check()?;
-        let transaction = transaction.insert(Transaction::of(load, databases)?);
-        if let Err(error) = transaction.prepare(load, batch, &databases.root, interrupt) {
-            return Err(StorageError::sink(&load.sink, refusal(error)?));
-        }
-        Ok(load.clone())
+
+        let mut prepared = load.clone();
+        let rows = || {
+            let file = runi_state::path_without_links(&databases.root, &load.file)
+                .and_then(File::open)
+                .map_err(StorageError::io("read", &load.file))?;
+            Ok(Some(StagedRows {
+                file,
+                interrupt: Arc::clone(interrupt),
+            }))
+        };
+        let apply = |session: &mut Session| {
+            let session = session.about(&load.address);
+            prepared
+                .compare(&session, batch)
+                .and_then(|()| prepared.apply(&session, rows))
+                .or_else(|error| Err(StorageError::sink(&load.sink, refusal(error)?)))
+        };
+
+        let (key, id) = (databases.key(load)?, load.id.to_string());
+        *transaction = Some(databases.transactions.prepare(
+            key,
+            id,
+            || databases.begin(load),
+            apply,
+        )?);
+        Ok(prepared)
     }
 }

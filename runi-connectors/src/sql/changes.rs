@@ -3,7 +3,7 @@
 use super::session::{
     LOAD, Relation, Session, StagedColumn, StagedRows, Values, has_row, list, refused,
 };
-use runi_io::connector::cascade_refusal;
+use crate::common::transaction::cascade_refusal;
 use runi_model::ir::{TableName, WriteMode};
 use runi_model::schema::Column;
 use runi_model::sql::quote_name;

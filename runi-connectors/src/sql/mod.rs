@@ -28,6 +28,7 @@ mod values;
 mod write;
 
 use crate::common::connections::{InUse, Login};
+use crate::common::transaction::Transactions;
 use load::Load;
 use runi_io::StorageError;
 use runi_io::connector::{
@@ -60,8 +61,7 @@ struct Shared {
     copies: InUse<(String, String, String), read::Copied>,
     /// The key also has the table.
     claims: InUse<(String, String), claim::Claim>,
-    /// The key also has the run.
-    transactions: InUse<(String, String), transaction::Transaction>,
+    transactions: Transactions<Box<dyn Session>>,
 }
 
 impl Databases {
@@ -75,7 +75,7 @@ impl Databases {
             snapshots: Mutex::default(),
             copies: Mutex::default(),
             claims: Mutex::default(),
-            transactions: Mutex::default(),
+            transactions: Transactions::new(),
         }))
     }
 
@@ -136,7 +136,7 @@ impl TransactionalSink for Databases {
     }
 
     fn commit(&self, prepared: Vec<Load>) -> Vec<Result<Ending, StorageError>> {
-        transaction::publish_all(prepared, &self.0)
+        self.0.transactions.commit(&*self.0, &prepared)
     }
 }
 

@@ -246,7 +246,7 @@ impl Shared {
             if interrupt.load(Relaxed) {
                 return Err(StorageError::Interrupted);
             }
-            if self.is_writing(site) {
+            if self.transactions.is_writing(&site.key) {
                 // Another run of this process publishes, which may take long but will end.
                 since = Instant::now();
             } else if since.elapsed() > PATIENCE {

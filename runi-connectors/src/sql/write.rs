@@ -4,10 +4,10 @@ use super::Shared;
 use super::changes::Changes;
 use super::claim::Claim;
 use super::load::{Load, Table};
-use super::session::{Access, LOAD, has_row};
+use super::session::{Access, LOAD, Session, has_row};
 use super::site::{Address, Site};
-use super::transaction::Transaction;
 use crate::common::staged;
+use crate::common::transaction::{RunTransaction, TransactionDriver};
 use arrow::datatypes::FieldRef;
 use runi_io::StorageError;
 use runi_io::sink::{Batch, Published, Sink, SinkSpec};
@@ -25,7 +25,7 @@ struct Stage {
     load: Load,
     interrupt: Arc<AtomicBool>,
     /// It has the changes of the load after they are prepared. They are undone when its last sink is dropped without a commit.
-    transaction: Option<Arc<Transaction>>,
+    transaction: Option<Arc<RunTransaction<Box<dyn Session>>>>,
     claim: Arc<Claim>,
 }
 
@@ -143,16 +143,17 @@ impl Stage {
         } = self;
         (load.rows, load.digest) = (written.rows, written.digest.clone());
         claim.check().map_err(address.failed("write"))?;
-        let transaction = transaction.insert(Transaction::of(shared, site, &load.run, interrupt)?);
-        let prepared = transaction.change(load.id.clone(), |session| {
-            load.prepare(
-                &mut Table::hold(session, address)?,
-                batch,
-                &shared.root,
-                interrupt,
-            )
-        });
-        prepared.map_err(failed(&load.sink, address))?;
+
+        *transaction = Some(shared.transactions.prepare(
+            shared.key(load)?,
+            load.id.clone(),
+            || shared.connect_until(site, Access::Write, interrupt),
+            |session| {
+                Table::hold(&mut **session, address)
+                    .and_then(|mut table| load.prepare(&mut table, batch, &shared.root, interrupt))
+                    .map_err(failed(&load.sink, address))
+            },
+        )?);
         Ok(load.clone())
     }
 }

@@ -248,12 +248,3 @@ impl Connector {
         }
     }
 }
-
-/// Explains why a sink cannot replace rows that the table `referencing` has a cascading key to.
-pub fn cascade_refusal(referencing: &str) -> String {
-    format!(
-        "this run deletes rows and inserts them again, so a foreign key with `on delete` would \
-         delete or change rows of the table `{referencing}`; write `mode=merge`, with a unique key \
-         of the table as the `@key` of the contract"
-    )
-}

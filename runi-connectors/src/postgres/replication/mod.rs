@@ -217,7 +217,7 @@ impl ChangeFeed for Feed {
         let published = Published::find(&self.session, &self.table, spec)?;
         let state = match self.slot.at(from.offset)? {
             Ok(state) => state,
-            Err(lost) => return Ok(Next::Lost(lost)),
+            Err(lost) => return Ok(Next::Lost(lost.to_string())),
         };
         if published.digest != from.table {
             return Ok(Next::Reload(
@@ -243,7 +243,7 @@ impl ChangeFeed for Feed {
         };
         // Another process may have moved the slot in between.
         if let Err(lost) = self.slot.at(from.offset)? {
-            return Ok(Next::Lost(lost));
+            return Ok(Next::Lost(lost.to_string()));
         }
         let (changed, offset) = match decoder.finish() {
             Ok(finished) => finished,

@@ -48,6 +48,14 @@ fn lsn(offset: u64) -> String {
     format!("'{:X}/{:X}'", offset >> 32, offset as u32)
 }
 
+/// A slot no longer has all the changes that a stream needs.
+#[derive(Debug, thiserror::Error)]
+#[error("the replication slot `{name}` {why}")]
+pub(super) struct SlotLost {
+    name: String,
+    why: &'static str,
+}
+
 impl Slot {
     /// Fails if the server cannot decode its log.
     pub(super) fn new(session: Session, series: &str, table: &Table) -> Result<Self, StorageError> {
@@ -123,8 +131,8 @@ impl Slot {
         }))
     }
 
-    /// Its state if it has all changes from `offset` on. Otherwise a main clause that tells why not.
-    pub(super) fn at(&self, offset: u64) -> Result<Result<SlotState, String>, StorageError> {
+    /// Its state if it has all changes from `offset` on.
+    pub(super) fn at(&self, offset: u64) -> Result<Result<SlotState, SlotLost>, StorageError> {
         let why = match self.state()? {
             None => "does not exist any more",
             Some(state) if !state.is_valid => {
@@ -136,7 +144,10 @@ impl Slot {
             }
             Some(state) => return Ok(Ok(state)),
         };
-        Ok(Err(format!("the replication slot `{}` {why}", self.name)))
+        Ok(Err(SlotLost {
+            name: self.name.clone(),
+            why,
+        }))
     }
 
     /// See [`ChangeFeed::has_other_outputs`](runi_io::source::ChangeFeed::has_other_outputs).

@@ -5,8 +5,9 @@
 
 use super::pgoutput::{Changed, push_value};
 use super::published::Published;
+use crate::common::transaction::refusal;
 use crate::postgres::catalog::TableColumn;
-use crate::postgres::session::{Session, refusal};
+use crate::postgres::session::Session;
 use bytes::Bytes;
 use runi_formats::pgcopy::Encoding;
 use runi_io::StorageError;
