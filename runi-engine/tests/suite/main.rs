@@ -14,7 +14,6 @@ mod rules_sets;
 mod rules_support;
 mod run;
 mod sink;
-mod source;
 mod sql_canonical;
 mod sql_expr;
 mod sql_failures;

@@ -10,7 +10,7 @@ use runi_io::StorageError;
 use runi_io::connector::Connectors;
 use runi_io::sink::{Batch, Ending, Sink, SinkSpec};
 use runi_io::sink::{DynSink, PreparedCommit, TransactionalSink};
-use runi_io::source::ReadOptions;
+use runi_io::source::SourceSpec;
 use runi_model::ir::WriteMode;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -91,6 +91,7 @@ fn write(
     let mut sink = open(&SinkSpec {
         mode,
         deletion_vectors,
+        query_engine: Some(Arc::new(runi_sql::DataFusionSinkQueries)),
         ..spec(root, &location, columns(is_history))
     })
     .unwrap();
@@ -113,7 +114,7 @@ fn table(root: &Path) -> Vec<Version> {
             .is_some_and(|end| end == "bin")
     });
     let batches = match has_vectors {
-        true => crate::source::read(root, &delta("table"), None, ReadOptions::default()).batches,
+        true => read_through_source(root),
         false => active_files(&table)
             .iter()
             .map(|file| read_parquet(&table.join(file)))
@@ -140,6 +141,18 @@ fn table(root: &Path) -> Vec<Version> {
     }
     rows.sort();
     rows
+}
+
+fn read_through_source(root: &Path) -> Vec<RecordBatch> {
+    let location = delta("table");
+    let spec = SourceSpec::of("rows", &location, None, root);
+    let mut batches = Vec::new();
+    runi_io::connector::read_all::<StorageError>(&file_connectors(), &spec, &mut |decoded| {
+        batches.push(decoded.rows.batch);
+        Ok(())
+    })
+    .unwrap();
+    batches
 }
 
 fn deletes() -> Option<String> {

@@ -1,17 +1,8 @@
-//! Tests sinks through their public interface.
+//! The sink tests that need DataFusion. The others, and the helpers, are in `runi-connectors`.
 
-// These tests need the links, permissions and signals of Unix.
-#![cfg(unix)]
-mod crash;
-mod delta;
-mod delta_integrity;
-mod encrypted;
-mod formats;
 mod kept_rows;
-mod places;
-mod pruned;
-mod publish;
-pub(crate) mod recovery;
-mod round_trip;
+#[allow(dead_code, reason = "the connector tests use the rest")]
+#[path = "../../../../runi-connectors/tests/connectors/sink/support.rs"]
 pub(crate) mod support;
+#[path = "../../../../runi-connectors/tests/connectors/sink/tables.rs"]
 pub(crate) mod tables;

@@ -12,7 +12,6 @@ use runi_io::StorageError;
 use runi_io::commit::{Outcome, SweepReport};
 use runi_io::sink::{Batch, Published, Sink, SinkSpec, Staged};
 use runi_model::ir::{Csv, Format, Location, WriteMode};
-use runi_sql::DataFusionSinkQueries;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -110,7 +109,7 @@ pub(crate) fn spec<'a>(root: &'a Path, location: &'a Location, schema: SchemaRef
         key: None,
         interrupt: Arc::default(),
         claims: Default::default(),
-        query_engine: Some(Arc::new(DataFusionSinkQueries)),
+        query_engine: None,
     }
 }
 

@@ -1,0 +1,16 @@
+//! Tests sinks through their public interface.
+
+// These tests need the links, permissions and signals of Unix.
+#![cfg(unix)]
+mod crash;
+mod delta;
+mod delta_integrity;
+mod encrypted;
+mod formats;
+mod places;
+mod pruned;
+mod publish;
+pub(crate) mod recovery;
+mod round_trip;
+pub(crate) mod support;
+pub(crate) mod tables;
