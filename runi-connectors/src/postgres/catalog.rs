@@ -54,6 +54,7 @@ impl Relation {
         }) else {
             return false;
         };
+
         // In another place, it would be drift.
         let at = self
             .columns
@@ -189,6 +190,7 @@ impl TableColumn {
             }
             _ => return None,
         };
+
         // In UTC, the text of every instant is exact.
         let value = match comparison.value.data_type() {
             DataType::Timestamp(unit, Some(_)) => cast(
@@ -205,6 +207,7 @@ impl TableColumn {
         {
             return None;
         }
+
         Some(format!(
             "{} {} {}::{ty}",
             quote_name(&self.name),
@@ -260,6 +263,7 @@ pub(super) fn find(session: &Session, table: &Table) -> Result<Option<Relation>,
     let Some(found) = found.first() else {
         return Ok(None);
     };
+
     let columns = session.query(
         "select attname::text as name, format_type(atttypid, atttypmod) as type, coalesce(base.typname, own.typname)::text as base, \
            own.typcategory::text as category, attnotnull as required, attgenerated <> '' as generated, \
@@ -272,12 +276,14 @@ pub(super) fn find(session: &Session, table: &Table) -> Result<Option<Relation>,
          where attrelid = to_regclass($1) and attnum > 0 and not attisdropped order by attnum",
         &[&name],
     )?;
+
     let unique = session.query(
         "select array(select attname::text from pg_attribute where attrelid = indrelid and attnum = any(indkey::int2[])) from pg_index \
          join pg_class on pg_class.oid = indrelid where indrelid = to_regclass($1) and indisunique and indisvalid and indpred is null \
          and indexprs is null and (relkind = 'p' or not relhassubclass)",
         &[&name],
     )?;
+
     let read = || {
         Ok(Relation {
             takes_copy: found.try_get(0)?,

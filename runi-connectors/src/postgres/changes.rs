@@ -184,6 +184,7 @@ impl Changes<'_> {
         session.execute(format!(
             "create temp table {ROWS} ({columns}{deleted} boolean)"
         ))?;
+
         let last = if self.mode.delete().is_some() {
             format!(", {deleted}")
         } else {
@@ -200,6 +201,7 @@ impl Changes<'_> {
             // The server plans a join with it, and never analyzes a temporary table by itself.
             session.execute(format!("analyze {ROWS}"))?;
         }
+
         for column in self.columns {
             let Some(losses) = column.losses(ROWS) else {
                 continue;
@@ -224,6 +226,7 @@ impl Changes<'_> {
             .map(|name| format!("t.{0} = s.{0}", quote_name(name)))
             .collect::<Vec<_>>()
             .join(" and ");
+
         match self.mode {
             WriteMode::Append => vec![self.insert("")],
             WriteMode::Replace { by, .. } if by.is_empty() => {
@@ -239,6 +242,7 @@ impl Changes<'_> {
                 if self.is_in_place() {
                     return vec![self.merge(&same_key, &not_newer)];
                 }
+
                 let remains = if order.is_some() {
                     format!("not exists (select from {table} t where {same_key})")
                 } else {
@@ -265,6 +269,7 @@ impl Changes<'_> {
                     .map(|column| column.name.as_str())
                     .chain(others.iter().copied())
                     .collect();
+
                 let old = names
                     .iter()
                     .map(|name| format!("t.{}", quote_name(name)))
@@ -286,6 +291,7 @@ impl Changes<'_> {
                     .map(|name| quote_name(name))
                     .collect::<Vec<_>>()
                     .join(", ");
+
                 let versions = versions_query(&names, by, &|name| self.writes(name));
                 vec![
                     format!(
@@ -357,6 +363,7 @@ impl Changes<'_> {
         let existing: BTreeMap<&str, String> = existing
             .map(|column| (column.name.as_str(), column.comparable("t")))
             .collect();
+
         let is_value = |column: &&NewColumn| !self.mode.key().contains(&column.name);
         let values = self.columns.iter().filter(is_value);
         let differs = values.clone().map(|column| {
@@ -371,6 +378,7 @@ impl Changes<'_> {
             }
         });
         let differs: Vec<String> = differs.collect();
+
         let sets: Vec<String> = values
             .map(|column| format!("{} = {}", quote_name(&column.name), column.value("s")))
             .collect();
@@ -383,6 +391,7 @@ impl Changes<'_> {
                 sets.join(", ")
             )
         };
+
         format!(
             "merge into {table} t using {ROWS} s on {same_key} when matched and {deleted}{not_newer} then delete{update} \
              when not matched and {deleted} is not true then insert ({}) overriding system value values ({})",

@@ -40,6 +40,7 @@ impl Claim {
                 path: address.into(),
             });
         }
+
         Ok(Self {
             session,
             key,

@@ -38,6 +38,7 @@ impl Postgres {
         let mut found = found
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| session.failed(&error))?;
+
         let has_name = |name: &String, table: &TableName| {
             *name == table.schema || TableName::parse(name).as_ref() == Some(table)
         };
@@ -51,6 +52,7 @@ impl Postgres {
                 nearest: None,
             });
         }
+
         found.retain(|table| names.is_empty() || names.iter().any(|name| has_name(name, table)));
         Ok(found)
     }
@@ -71,6 +73,7 @@ impl Postgres {
             .collect();
         let tables = serde_json::to_string(&tables)
             .map_err(StorageError::engine("cannot read a database"))?;
+
         let queries = [
             format!(
                 "select distinct format('create type %s as enum (%s);', format_type(t.oid, null), \
@@ -96,6 +99,7 @@ impl Postgres {
                  where classoid = 'pg_class'::regclass order by nspname, relname, objsubid"
             ),
         ];
+
         let mut text = String::new();
         for query in queries {
             for row in session.query(query, &[STATE, &tables])? {

@@ -38,6 +38,7 @@ pub(super) fn erase(
     let Some(relation) = catalog::find(&session, table)? else {
         return Ok(Found::default());
     };
+
     if !is_preview {
         state::create(&session, address)?;
     }
@@ -46,6 +47,7 @@ pub(super) fn erase(
     if !is_preview {
         session.execute(format!("lock table {table} in share row exclusive mode"))?;
     }
+
     let needed = relation
         .columns
         .iter()
@@ -60,12 +62,14 @@ pub(super) fn erase(
         "declare searched no scroll cursor for select {} from {table}",
         texts.join(", ")
     ))?;
+
     let mut found = Found::default();
     loop {
         let rows = session.query(format!("fetch {BATCH_ROWS} from searched"), &[])?;
         if rows.is_empty() {
             break;
         }
+
         let column = |at: usize| {
             rows.iter()
                 .map(|row| row.try_get::<_, Option<&str>>(at))
@@ -81,6 +85,7 @@ pub(super) fn erase(
                 .zip(&columns)
                 .map(|(name, column)| (name, Arc::new(column.clone()) as ArrayRef)),
         );
+
         let own = found
             .count(filter.sift(&batch.map_err(StorageError::engine("cannot search a table"))?)?);
         if let [tables, tuples, ..] = columns.as_slice()
@@ -91,6 +96,7 @@ pub(super) fn erase(
             })?;
         }
     }
+
     session.execute("close searched")?;
     session.commit()?;
     Ok(found)

@@ -172,6 +172,7 @@ fn queries(
     if blocks <= BLOCKS {
         return vec![select("")];
     }
+
     let starts = (0..blocks).step_by(usize::try_from(BLOCKS).unwrap_or(usize::MAX));
     let part = |start: u64| {
         // The table may have grown since its size was read.

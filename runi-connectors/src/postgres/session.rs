@@ -69,6 +69,7 @@ impl Session {
         let encryption = tls::for_postgres(&mut url).map_err(failed)?;
         let mut config =
             Config::from_str(url.as_str()).map_err(|error| invalid(with_causes(&error)))?;
+
         // Without encryption, the library accepts a stream of ours only as one that is encrypted from its start, and only for a network.
         let hosts = config.get_hosts();
         let is_network = !hosts.is_empty() && hosts.iter().all(|host| matches!(host, Host::Tcp(_)));
@@ -80,6 +81,7 @@ impl Session {
         } else {
             SslMode::Require
         });
+
         config
             .application_name("runi")
             .keepalives_idle(Duration::from_secs(60))
@@ -87,6 +89,7 @@ impl Session {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(Duration::from_secs(15));
         }
+
         let password = password.or_else(|| {
             std::env::var("PGPASSWORD")
                 .ok()
@@ -95,6 +98,7 @@ impl Session {
         if let Some(password) = password {
             config.password(password.as_slice());
         }
+
         // The library limits only the first step, but the system of a server that hangs still accepts connections.
         let limit = config.get_connect_timeout().copied().unwrap_or_default() * 2;
         let connect = async move {
@@ -114,6 +118,7 @@ impl Session {
         };
         let connected = wait(async move { tokio::time::timeout(limit, connect).await })
             .and_then(|connected| connected.map_err(late));
+
         let client = connected.map_err(failed)?.map_err(|error: Error| {
             let error = io_error(&error);
             let text = error.to_string();
@@ -125,6 +130,7 @@ impl Session {
             };
             failed(io::Error::new(error.kind(), format!("{text}{next}")))
         })?;
+
         Ok(Self {
             client: Arc::new(client),
             action,
@@ -264,6 +270,7 @@ pub(super) fn io_error(error: &Error) -> io::Error {
                 with_causes(error)
             }
         };
+
         let mut cause = error.source();
         while let Some(inner) = cause {
             if let Some(found) = inner.downcast_ref::<io::Error>() {
@@ -273,6 +280,7 @@ pub(super) fn io_error(error: &Error) -> io::Error {
         }
         return io::Error::other(text(error.is_closed()));
     };
+
     let kind = match reported.code() {
         &SqlState::INSUFFICIENT_PRIVILEGE
         | &SqlState::INVALID_PASSWORD

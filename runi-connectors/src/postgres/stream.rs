@@ -86,6 +86,7 @@ impl Joined {
                 at += part.len();
                 continue;
             }
+
             let Some([kind, length @ ..]) = data.first_chunk::<5>() else {
                 break;
             };
@@ -95,6 +96,7 @@ impl Joined {
                 joined = None;
                 continue;
             }
+
             let Some(row) = data.get(5..length) else {
                 break;
             };
@@ -111,6 +113,7 @@ impl Joined {
                 .for_each(|(to, byte)| *to = byte);
             at += length;
         }
+
         self.received.copy_within(at..self.filled, 0);
         self.filled -= at;
     }

@@ -31,6 +31,7 @@ impl Changes {
         if let Some(why) = target.is_read_only {
             return Err(refused(why));
         }
+
         for column in &target.columns {
             let name = &column.name;
             let own = self
@@ -105,6 +106,7 @@ impl Changes {
                 }
             )
         };
+
         let is_new = |name: &str| target.is_none_or(|target| target.column(name).is_none());
         let mut parts: Vec<String> = self
             .columns
@@ -121,6 +123,7 @@ impl Changes {
                 .map(|part| format!("alter table {table} add column {part}"))
                 .collect();
         }
+
         let key = (!key.is_empty()).then(|| list(key, str::to_owned));
         parts.extend(
             key.iter()
@@ -154,6 +157,7 @@ impl Changes {
             target: None,
         });
         session.stage(rows, &columns.chain(deleted).collect::<Vec<_>>())?;
+
         for column in &self.columns {
             self.check_values(session, table, target, column)
                 .map_err(|error| match error.kind() {
@@ -161,6 +165,7 @@ impl Changes {
                     _ => error,
                 })?;
         }
+
         self.statements(session, table, target, load)
             .iter()
             .try_for_each(|sql| session.execute(sql))?;
@@ -178,6 +183,7 @@ impl Changes {
         let Some(column) = target.column(&own.name) else {
             return Ok(());
         };
+
         let (name, kept, staged) = (quote_name(&own.name), self.is_kept(), session.rows());
         // A key with `auto_increment` would get another value instead.
         if column.is_required
@@ -199,6 +205,7 @@ impl Changes {
         {
             return Ok(());
         }
+
         // MariaDB copies the `check` of a column, which each `json` has. It names the column, so the copy must have the same name.
         let all = format!("t.{name} as {name}, s.{name} as _runi_sent, s.{name} as _runi_back");
         session.scratch(&format!(
@@ -213,6 +220,7 @@ impl Changes {
             "insert into {TRIAL} ({name}, _runi_sent) select {name}, {name} from {staged} s where {name} is not null and {is_written}"
         ))?;
         session.scratch(&format!("update {TRIAL} set _runi_back = {name}"))?;
+
         let changed = format!("{TRIAL} where _runi_back is null or _runi_back <> _runi_sent");
         let lost = || {
             refused(
@@ -268,6 +276,7 @@ impl Changes {
             session.rows(),
         );
         let insert = format!("{start} {table} ({columns}) select {values} from {staged} s");
+
         let (WriteMode::Replace { order, .. }, Some(first)) = (&self.mode, key.first()) else {
             return match self.mode {
                 WriteMode::Append => vec![format!(
@@ -279,6 +288,7 @@ impl Changes {
                 ],
             };
         };
+
         let sides = |name: &str| ["t", "s"].map(|row| format!("{row}.{}", quote_name(name)));
         let equal = key
             .iter()
@@ -297,6 +307,7 @@ impl Changes {
             Some([old, new]) => format!("{same_key} and not coalesce({old} > {new}, false)"),
             None => same_key.clone(),
         };
+
         let mut compared = key.to_vec();
         compared.extend(
             order
@@ -314,6 +325,7 @@ impl Changes {
             "{insert} left join {table} t on {same_key} where t.{} is null and {kept}",
             quote_name(first)
         );
+
         if !self.is_in_place(target) {
             return vec![
                 delete("true"),
@@ -324,6 +336,7 @@ impl Changes {
                 },
             ];
         }
+
         // Rows change in place, because other tables may refer to them, and they may have columns that the sink does not write.
         let others: Vec<String> = names
             .into_iter()

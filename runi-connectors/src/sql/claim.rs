@@ -48,6 +48,7 @@ impl Claim {
                     lock_file(&path).map(|lock| lock.map(|lock| Self::File { path, _lock: lock }))
                 }
             };
+
             claim
                 .map_err(address.failed("write"))?
                 .ok_or_else(|| StorageError::Busy {

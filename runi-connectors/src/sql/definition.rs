@@ -23,6 +23,7 @@ impl Databases {
             .existing(&address)?
             .ok_or_else(|| address.failed("read")(io::ErrorKind::NotFound.into()))?;
         let mut session = self.0.connect(&site, Access::Read)?;
+
         let mut read =
             || {
                 let mut found = BTreeMap::new();
@@ -54,6 +55,7 @@ fn definition(system: System, table: &TableName, relation: &Relation) -> String 
             columns.iter().map(name).collect::<Vec<_>>().join(", ")
         )
     };
+
     let columns = relation.columns.iter().filter(|column| column.name != LOAD);
     let mut parts: Vec<String> = columns
         .map(|column| {
@@ -69,6 +71,7 @@ fn definition(system: System, table: &TableName, relation: &Relation) -> String 
         (!relation.primary_key.is_empty()).then(|| key("primary key", &relation.primary_key)),
     );
     parts.extend(relation.unique.iter().map(|index| key("unique", index)));
+
     let table: Vec<String> = [&table.schema, &table.name]
         .into_iter()
         .filter(|part| !part.is_empty())

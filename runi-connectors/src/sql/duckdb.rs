@@ -50,6 +50,7 @@ impl DuckDb {
         let errors = created
             .and_then(|_| File::create(directory.join(ERRORS)))
             .map_err(StorageError::io("create", &directory))?;
+
         // A relative directory in `PATH` could lead to a program of the workspace.
         let paths = std::env::var_os("PATH").unwrap_or_default();
         let name = format!("duckdb{}", std::env::consts::EXE_SUFFIX);
@@ -57,6 +58,7 @@ impl DuckDb {
             .map(|path| path.join(&name))
             .find(|path| path.is_absolute() && path.is_file());
         let path = path.ok_or_else(|| StorageError::environment("E2001", format!("`{shown}` needs the program `duckdb`, which is not in `PATH`; install it with `pip install duckdb-cli`, and run outside of a cluster")))?;
+
         let mut command = Command::new(&path);
         command
             .args(["-batch", "-bail", "-list", "-init", INIT])
@@ -71,6 +73,7 @@ impl DuckDb {
             .stderr(errors)
             .spawn()
             .map_err(StorageError::io("start", path))?;
+
         let output = program
             .stdout
             .take()
@@ -96,6 +99,7 @@ impl DuckDb {
             .chain([""])
             .map(|suffix| literal(&format!("{file}{suffix}")))
             .collect();
+
         let settings = [
             "autoinstall_known_extensions = false".to_owned(),
             "autoload_known_extensions = false".to_owned(),
@@ -119,6 +123,7 @@ impl DuckDb {
         };
         self.execute(&settings.map(|setting| format!("set {setting}")).join("; "))
             .map_err(old)?;
+
         let mode = if access == Access::Read {
             ", read_only"
         } else {
@@ -143,6 +148,7 @@ impl DuckDb {
                 status.map_or_else(|error| error.to_string(), |it| it.to_string())
             ));
         };
+
         match class {
             "IO" if message.contains("lock on file")
                 || message.contains("being used by another process") =>
@@ -237,6 +243,7 @@ impl Session for DuckDb {
                 .collect::<Result<Vec<_>, _>>()
                 .map_err(io::Error::other)?;
             let columns: Vec<_> = columns.iter().map(AsArray::as_binary::<i32>).collect();
+
             (0..batch.num_rows()).try_for_each(|row| {
                 each(
                     &columns
@@ -284,6 +291,7 @@ impl Session for DuckDb {
                 "it is a view, and Runi does not run the code in a database file; name a table",
             ));
         }
+
         let mut relation = Relation::default();
         let query = format!(
             "select column_name, data_type, not is_nullable, column_default is not null from duckdb_columns() where {of_table} order by column_index"
@@ -314,6 +322,7 @@ impl Session for DuckDb {
                 ..Column::default()
             });
         }
+
         let keys = |kind: &str| {
             format!(
                 "select constraint_index, unnest(constraint_column_names) from duckdb_constraints() where {of_table} and constraint_type = '{kind}'"

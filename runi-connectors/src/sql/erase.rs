@@ -55,6 +55,7 @@ pub(super) fn erase(
     let _claim = (!is_preview)
         .then(|| Claim::take(shared, &site, address))
         .transpose()?;
+
     let mut session = shared.connect(&site, access)?;
     let found = search_and_delete(&mut *session, address, filter, is_preview);
     drop(session);
@@ -75,6 +76,7 @@ fn search_and_delete(
     let Some(relation) = session.describe(&address.table)? else {
         return Ok(Found::default());
     };
+
     let names = spelling::fields(address.system, &relation, &filter.columns());
     let (columns, names): (Vec<&Column>, Vec<String>) = relation
         .columns
@@ -85,6 +87,7 @@ fn search_and_delete(
     if columns.is_empty() {
         return Ok(Found::default());
     }
+
     let (table, fingerprint) = (session.name(&address.table), session.fingerprint(&columns));
     let load = relation
         .column(LOAD)
@@ -93,6 +96,7 @@ fn search_and_delete(
         .iter()
         .map(|column| session.selected(column))
         .collect::<io::Result<Vec<_>>>()?;
+
     let cells = std::iter::repeat_with(StringBuilder::new)
         .take(names.len() + 2)
         .collect();
@@ -115,6 +119,7 @@ fn search_and_delete(
     if is_preview || search.fingerprints.is_empty() {
         return Ok(search.found);
     }
+
     if let Some(why) = relation.is_read_only {
         return Err(refused(why));
     }
@@ -124,6 +129,7 @@ fn search_and_delete(
             part.join(", ")
         ))?;
     }
+
     if state::exists(session, address)? {
         let state = State::of(session, address);
         search

@@ -105,12 +105,14 @@ impl Load {
         {
             return Ok(Ending::Published);
         }
+
         if staged::unchanged(root, &self.file, &self.digest)?.is_none() {
             return Ok(Ending::NotWritten(NotWritten::Deleted));
         }
         if table.found.is_none() && !found.is_new {
             return Err(refused("somebody else removed it while the run published"));
         }
+
         let target = table.shape(&self.changes)?;
         // Another machine may have run the same scenario since this one was killed.
         let is_overtaken = table
@@ -122,6 +124,7 @@ impl Load {
         if is_overtaken || !only_adds && table.state.last_number(table.session)? != found.before {
             return Err(refused("somebody else changed it while the run published"));
         }
+
         // After its decision, a publish only goes forward, so no signal stops it.
         self.apply(
             table,
@@ -145,6 +148,7 @@ impl Load {
             sink,
         ) = (table, &mut self.found, &self.sink);
         let session = &mut **session;
+
         // A scenario has only one sink for a table. Its name is left out, because it can change with the order of the sinks.
         found.series = state::series(
             &batch.series,
@@ -156,6 +160,7 @@ impl Load {
         );
         found.identity.clone_from(&batch.identity);
         found.before = state.last_number(session)?;
+
         let positions = state::series(&batch.series, "");
         let position = if batch.position.is_some() {
             state.position_id(session, &positions)?
@@ -175,6 +180,7 @@ impl Load {
                 .positions
                 .push(Position::new(MASK_KEY.to_owned(), *id, &[]));
         }
+
         let last = state.last_of(session, &found.series)?;
         if last.is_none()
             && self.changes.mode == WriteMode::Append
@@ -189,6 +195,7 @@ impl Load {
                 )
                 .map_err(refused)?;
         }
+
         found.before_in_series = last.as_ref().map(|last| last.number);
         let has_rows = has_row(session, name)?;
         let last = last.filter(|last| has_rows || last.rows == 0);
@@ -204,6 +211,7 @@ impl Load {
                 has_same_scenario: old.1 == new.1,
             }
         });
+
         // The table has got its new columns already.
         let stored = TableState {
             last: compared,
@@ -218,6 +226,7 @@ impl Load {
             decision == Decision::Skip,
             decision == Decision::ReplaceLast,
         );
+
         if let Some(last) = last.filter(|_| found.replaces && !self.again)
             && number(
                 session,
@@ -256,6 +265,7 @@ impl Load {
                 session.execute(&format!("delete from {replaced}"))?;
             }
         }
+
         let mut last = state.last_number(session)?;
         if last == 0
             && target.column(LOAD).is_some()
@@ -268,11 +278,13 @@ impl Load {
                 &Position::new(INHERITED.to_owned(), inherited, &[]),
             )?;
         }
+
         // Somebody may swap two tables. Then a load must not find the rows of another one under its number.
         let number = last.max(state.greatest_number(session)?).saturating_add(1);
         self.changes
             .spelled(address.system, Some(target))
             .make(session, name, target, rows, number)?;
+
         let logged = Logged {
             number,
             rows: i64::try_from(self.rows).unwrap_or(i64::MAX),

@@ -53,6 +53,7 @@ pub(super) fn open(
     let site = shared
         .existing(&address)?
         .ok_or_else(|| address.missing(spec.name))?;
+
     let snapshot = in_use(&shared.snapshots, site.key.clone(), || {
         Ok(Snapshot::default())
     })?;
@@ -61,6 +62,7 @@ pub(super) fn open(
     let mut session = kept
         .take()
         .map_or_else(|| shared.connect_until(&site, Access::Read, interrupt), Ok)?;
+
     let Some(mut relation) = session
         .describe(&address.table)
         .map_err(address.failed("read"))?
@@ -69,6 +71,7 @@ pub(super) fn open(
         return Err(address.missing(spec.name));
     };
     relation.columns.retain(|column| column.name != LOAD);
+
     let fields = spec
         .contract
         .iter()
@@ -83,6 +86,7 @@ pub(super) fn open(
         &fields.chain(old_names).collect::<Vec<_>>(),
     );
     let matched = Columns::new(spec, names.clone())?;
+
     let from = format!(
         "{}{}",
         session.name(&address.table),
@@ -101,6 +105,7 @@ pub(super) fn open(
             spec.contract.map_or("", |contract| &contract.name)
         ),
     );
+
     let earlier = runi_model::lock(&shared.copies)
         .get(&key)
         .and_then(Weak::upgrade)
@@ -126,6 +131,7 @@ pub(super) fn open(
             copied
         }
     };
+
     *kept = Some(session);
     drop(kept);
     let (bytes, encodings) = (copied.bytes, vec![Encoding::Text; copied.columns.len()]);
@@ -160,6 +166,7 @@ fn copy(
         .map(selected)
         .collect::<io::Result<Vec<_>>>()?;
     let count = i16::try_from(columns.len()).map_err(io::Error::other)?;
+
     // The file has no name, so nobody else can read it.
     let mut to = BufWriter::with_capacity(256 << 10, tempfile::tempfile_in(directory.path())?);
     session.query_until(
@@ -184,6 +191,7 @@ fn copy(
             Ok(())
         },
     )?;
+
     let file = to.into_inner()?;
     Ok(Copied {
         bytes: file.metadata()?.len(),
@@ -205,6 +213,7 @@ fn conditions(relation: &Relation, names: &[String], spec: &SourceSpec<'_>) -> S
     } else {
         spec.needed_of_files().collect()
     };
+
     let of_column = |comparison: &Comparison| {
         condition(
             relation
@@ -234,6 +243,7 @@ fn condition(column: &Column, comparison: &Comparison) -> Option<String> {
         (text.starts_with(|c: char| c.is_ascii_digit()) && !text.starts_with("0000"))
             .then(|| literal(&text))
     };
+
     let constant = match (column.values, value.data_type()) {
         (Values::Integers, ty) if ty.is_integer() => values::first_text(value)?,
         (Values::Mixed, DataType::Date32 | DataType::Timestamp(..))

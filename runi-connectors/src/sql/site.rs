@@ -234,6 +234,7 @@ impl Shared {
             },
             &site.shown,
         );
+
         let mut since = Instant::now();
         loop {
             if access == Access::Write {
@@ -243,6 +244,7 @@ impl Shared {
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
                 session => return session.map_err(failed),
             }
+
             if interrupt.load(Relaxed) {
                 return Err(StorageError::Interrupted);
             }

@@ -47,6 +47,7 @@ pub(super) fn fields(system: System, table: &Relation, known: &[&String]) -> Vec
             .or(plain)
             .unwrap_or_else(|| stored.clone())
     };
+
     table
         .columns
         .iter()

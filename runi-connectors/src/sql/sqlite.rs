@@ -33,6 +33,7 @@ impl Sqlite {
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         flags.set(OpenFlags::SQLITE_OPEN_CREATE, access == Access::Write);
         let connection = Connection::open_with_flags(path, flags).map_err(failed)?;
+
         connection
             .set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)
             .map_err(failed)?;
@@ -47,6 +48,7 @@ impl Sqlite {
         connection
             .busy_timeout(Duration::from_secs(1))
             .map_err(failed)?;
+
         // Both take their locks now, so that nobody can block the commit later.
         let begin = match access {
             Access::Read => {
@@ -58,6 +60,7 @@ impl Sqlite {
         format!("pragma cell_size_check = on; {begin}")
             .split("; ")
             .try_for_each(|sql| session.query(sql, &mut |_| Ok(())))?;
+
         // SQLite would read the missing part of the last page as zeros. Larger pages may be written in parts of this size.
         let page = number(&mut session, "pragma page_size")?
             .map_or(1, i64::unsigned_abs)
@@ -80,6 +83,7 @@ fn failed(error: rusqlite::Error) -> io::Error {
         rusqlite::Error::SqlInputError { error, msg, .. } => (error.code, msg),
         other => return io::Error::other(other),
     };
+
     match code {
         ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked => {
             io::Error::new(ErrorKind::ResourceBusy, text)
@@ -145,6 +149,7 @@ impl Session for Sqlite {
                 vec!["?"; columns].join(", ")
             ))
             .map_err(failed)?;
+
         values::each_row(rows, "+00:00", |row| {
             let values = row.iter().map(|value| match *value {
                 Value::Null => ValueRef::Null,
@@ -190,12 +195,14 @@ impl Session for Sqlite {
                 "it is a view or a virtual table, and Runi does not run the code in a database file; name a table",
             ));
         }
+
         let mut relation = Relation::default();
         if has_row(self, &named("'trigger'"))? {
             relation.is_read_only = Some(
                 "the table has a trigger, and Runi does not run the code in a database file; write to another table",
             );
         }
+
         let columns = format!("pragma_table_xinfo({name}, 'main')");
         let query = format!(
             "select name, lower(type), \"notnull\" or pk > 0, dflt_value is not null, pk > 0, hidden > 1 from {columns} order by cid"
@@ -216,6 +223,7 @@ impl Session for Sqlite {
                 ..Column::default()
             });
         }
+
         relation.primary_key = texts(
             self,
             &format!("select name from {columns} where pk > 0 order by pk"),

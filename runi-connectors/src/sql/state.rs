@@ -33,6 +33,7 @@ pub(super) fn create(session: &mut dyn Session, address: &Address) -> io::Result
     if exists(session, address)? {
         return Ok(());
     }
+
     session.create_schema(&address.table)?;
     let text = session.column_type(&DataType::String);
     let key = session
@@ -55,6 +56,7 @@ pub(super) fn create(session: &mut dyn Session, address: &Address) -> io::Result
             format!("id bigint not null, bytes {text}, primary key (target, series)"),
         ),
     ];
+
     tables.into_iter().try_for_each(|(name, parts)| {
         let parts = format!("target {key} not null, series {key} not null, {parts}");
         session.define(&session.create_table(&session.name(&address.own(name)), &parts, None))
@@ -227,6 +229,7 @@ impl State {
         let Some(inherited) = self.inherited(session)? else {
             return Ok(None);
         };
+
         let of_series = format!("{} where series = {}", self.loads, literal(series));
         let last = format!(
             "select max(number) from {of_series} and number <= {inherited} group by target"

@@ -59,6 +59,7 @@ pub(super) fn each_row(
         let columns = columns
             .collect::<Result<Vec<_>, _>>()
             .map_err(io::Error::other)?;
+
         let mut values = Vec::with_capacity(columns.len());
         (0..batch.num_rows()).try_for_each(|row| {
             values.clear();

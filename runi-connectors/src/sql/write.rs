@@ -41,6 +41,7 @@ pub(super) fn open(
             format!("`mode=history` is not available for {}", address.system),
         ));
     }
+
     let column = |field: &FieldRef| match from_arrow(field.data_type()) {
         Some(ty) if !field.name().eq_ignore_ascii_case(LOAD) => Ok(Column {
             name: field.name().clone(),
@@ -71,6 +72,7 @@ pub(super) fn open(
         mode: spec.mode.clone(),
         key_is_unique: spec.key_is_unique,
     };
+
     let site = shared.writable(&address)?;
     let claim = Claim::take(shared, &site, &address)?;
     if let Some(site) = shared.existing(&address)? {
@@ -95,6 +97,7 @@ pub(super) fn open(
             }
         }
     }
+
     let (writer, directory, file) = staged::create(spec, &shared.root)?;
     let (shared, load, interrupt) = (
         Arc::clone(shared),

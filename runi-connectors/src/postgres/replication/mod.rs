@@ -99,6 +99,7 @@ impl Feed {
             &session.query("select pg_current_xact_id()::text::int8", &[])?,
             0,
         )?;
+
         let mut tells_at = Instant::now() + Duration::from_secs(2);
         loop {
             let oldest: i64 = first(
@@ -115,6 +116,7 @@ impl Feed {
             if interrupt.load(Relaxed) {
                 return Err(StorageError::Interrupted);
             }
+
             if Instant::now() > tells_at {
                 let (address, id) = (session.address(), oldest as u32);
                 tracing::warn!(
@@ -169,11 +171,13 @@ impl ChangeFeed for Feed {
     ) -> Result<Changes, StorageError> {
         let table = &self.table;
         let published = Published::find(&self.session, table, spec)?;
+
         // A transaction from before the publication cannot be decoded.
         self.outwait(interrupt)?;
         let offset = self.slot.start()?;
         // A transaction writes its commit to the log before others see it. So one before `offset` could still be missing in the snapshot.
         self.outwait(interrupt)?;
+
         let (snapshot, rows) = self.read(spec)?;
         let session = &snapshot.session;
         let found = session.query(
@@ -183,6 +187,7 @@ impl ChangeFeed for Feed {
             ),
             &[],
         )?;
+
         let number = |column| first(session, &found, column).map(i64::unsigned_abs);
         // The log has only the lower half of an ID.
         let open = first::<Vec<i64>>(session, &found, 3)?
@@ -194,6 +199,7 @@ impl ChangeFeed for Feed {
             next: number(2)? as u32,
             open,
         };
+
         let state = self.slot.state()?.unwrap_or_default();
         Ok(Changes {
             rows,
@@ -224,10 +230,12 @@ impl ChangeFeed for Feed {
                 "its columns, its partitions or its publication have changed".to_owned(),
             ));
         }
+
         // The limit of a batch would also count the changes that the stream has already.
         if state.confirmed + 1 < from.offset {
             self.confirm(from)?;
         }
+
         let new = || {
             Decoder::new(
                 published.names(),
@@ -245,6 +253,7 @@ impl ChangeFeed for Feed {
         if let Err(lost) = self.slot.at(from.offset)? {
             return Ok(Next::Lost(lost.to_string()));
         }
+
         let (changed, offset) = match decoder.finish() {
             Ok(finished) => finished,
             Err(Stop::Reload(why)) => return Ok(Next::Reload(why.to_owned())),
@@ -255,6 +264,7 @@ impl ChangeFeed for Feed {
                 ));
             }
         };
+
         let included = from
             .included
             .clone()

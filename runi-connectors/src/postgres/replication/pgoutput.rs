@@ -200,6 +200,7 @@ impl Decoder {
         let places = places
             .as_ref()
             .ok_or(Stop::Reload("its columns have changed"))?;
+
         let old = if kind == b'I' {
             None
         } else {
@@ -210,6 +211,7 @@ impl Decoder {
         } else {
             Some(tuple(rest, b'N')?)
         };
+
         for (cells, count) in [(&old, -1), (&new, 1)] {
             let Some(cells) = cells else { continue };
             let mut row = Vec::new();

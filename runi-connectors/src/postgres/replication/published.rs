@@ -73,6 +73,7 @@ impl Published {
             );
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
+
         let columns = Columns::new(
             spec,
             relation
@@ -87,6 +88,7 @@ impl Published {
             ids: Vec::new(),
             digest: String::new(),
         };
+
         let name = table.to_string();
         check_privileges(session, &name)?;
         let parts = parts(session, &name)?;
@@ -97,6 +99,7 @@ impl Published {
             );
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
+
         // This comes first, because a published table without any identity refuses updates.
         let fix = |part: &Part| format!("alter table {} replica identity full", part.name);
         let fixes: Vec<String> = parts
@@ -111,10 +114,12 @@ impl Published {
             );
             return Err(problem(&NO_OLD_ROWS, session.address(), &why));
         }
+
         let publication = publication(session, &name)?;
         if let Some(why) = parts.iter().find_map(|part| published.lacks(part)) {
             return Err(problem(&NOT_PUBLISHED, session.address(), &why));
         }
+
         // The server replaces the row of a column in its catalog when it changes the type, even if only the values change.
         let versions = session.query(
             "select array(select concat_ws(' ', attname, a.xmin, array(select enumlabel from pg_enum where enumtypid = atttypid order by oid)) \
@@ -163,6 +168,7 @@ impl Published {
                 "`{name}` is not in the publication `{PUBLICATION}`; run `{add}`"
             ));
         };
+
         if let Some(column) = self.read().find(|column| column.is_generated) {
             return Some(format!(
                 "the server does not send the generated column `{}`; remove it from the contract, and compute it in a step",
@@ -220,6 +226,7 @@ fn publication(session: &Session, table: &str) -> Result<String, StorageError> {
          from pg_publication p where pubname = '{PUBLICATION}'"
     );
     let found = session.query(query, &[table])?;
+
     let why = if found.is_empty() {
         format!(
             "the database has no publication `{PUBLICATION}`; run `create publication {PUBLICATION} for table {table}`"

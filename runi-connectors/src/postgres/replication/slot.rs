@@ -77,6 +77,7 @@ impl Slot {
             );
             return Err(problem(&NO_DECODING, session.address(), &why));
         }
+
         let words: String = series
             .chars()
             .map(|c| {
@@ -164,6 +165,7 @@ impl Slot {
             "select slot_name::text, kept, safe_wal_size from pg_replication_slots, cast(pg_current_wal_lsn() - restart_lsn as int8) kept \
              where starts_with(slot_name::text, 'runi_') and database = current_database() and (kept > {LARGE} or kept > safe_wal_size) order by 1"
         );
+
         let warning = |row: &Row| -> Result<String, Error> {
             let name: String = row.try_get(0)?;
             let kept = bytes(row.try_get::<_, i64>(1)?.unsigned_abs());
@@ -186,6 +188,7 @@ impl Slot {
                 SLOT_GROWS.id
             ))
         };
+
         self.session
             .query(query, &[])?
             .iter()
@@ -239,6 +242,7 @@ impl Slot {
             lsn(bounds.end),
             bounds.changes
         );
+
         self.request(|client| {
             let (query, mut decoder) = (query.clone(), new());
             async move {
@@ -280,6 +284,7 @@ impl Slot {
                 user,
             },
         ) = (Instant::now(), self);
+
         loop {
             let error = match wait(request(session.client()))
                 .map_err(StorageError::io("read", session.address()))?
@@ -287,6 +292,7 @@ impl Slot {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
             };
+
             let (code, why) = match error.code() {
                 Some(&SqlState::OBJECT_IN_USE) if started.elapsed() < PATIENCE => {
                     std::thread::sleep(Duration::from_millis(100));

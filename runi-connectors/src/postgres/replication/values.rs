@@ -54,6 +54,7 @@ pub(super) fn open(
             }
         });
     }
+
     let deleted = converted
         .iter()
         .find(|(_, column, _)| column.name == DELETED_FIELD)
@@ -71,6 +72,7 @@ pub(super) fn open(
             .iter()
             .map(|(at, ..)| rows.iter().map(|row| text(row, *at)).collect())
             .collect();
+
         let (client, query) = (session.client(), query.clone());
         let results = session.wait(async move {
             let parameters: Vec<&(dyn ToSql + Sync)> =
@@ -81,6 +83,7 @@ pub(super) fn open(
             Ok(results) => results,
             Err(error) => return refusal(error).map(|_| None),
         };
+
         for (row, result) in rows.iter().zip(&results) {
             file.extend_from_slice(&(origins.len() as i16).to_be_bytes());
             for origin in &origins {
@@ -96,6 +99,7 @@ pub(super) fn open(
             }
         }
     }
+
     let file = DataFile::fixed(&spec.location.path, file.len() as u64, Bytes::from(file));
     Ok(Some(columns.open(
         spec,

@@ -75,6 +75,7 @@ impl Connection {
         let invalid = |error: String| io::Error::new(ErrorKind::InvalidInput, error);
         let mut url = Url::parse(&url.replacen("mariadb://", "mysql://", 1))
             .map_err(|error| invalid(error.to_string()))?;
+
         let encryption = tls::authorities(&mut url)?.map(|mut authorities| {
             // The library takes the default, and panics without one. This fails if there is one already.
             let _ = rustls::crypto::ring::default_provider().install_default();
@@ -88,6 +89,7 @@ impl Connection {
                 .with_disable_built_in_roots(true)
                 .with_root_certs(authorities)
         });
+
         let password = password
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             .or_else(|| std::env::var("MYSQL_PWD").ok());
@@ -230,6 +232,7 @@ fn failed(error: Error) -> io::Error {
         Error::Io(IoError::Io(error)) => return io::Error::other(format!("{error}; {LATER}")),
         other => return io::Error::other(other.to_string()),
     };
+
     match (code, state.get(..2).unwrap_or_default()) {
         (1044 | 1045 | 1142 | 1143 | 1227 | 1698, _) => {
             io::Error::new(ErrorKind::PermissionDenied, message)

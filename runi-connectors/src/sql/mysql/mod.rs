@@ -70,6 +70,7 @@ fn column(
         "datetime" => Values::LocalTimes,
         _ => Values::Other,
     };
+
     let (ty, declared) = match values {
         _ if whole == "tinyint(1)" => (whole, "boolean".to_owned()),
         // The number after the name of an integer only tells how to display it.
@@ -104,6 +105,7 @@ fn column(
         }
         _ => (whole.clone(), whole.replace(" unsigned zerofill", "")),
     };
+
     let extra = extra.to_ascii_lowercase();
     Column {
         name,
@@ -157,6 +159,7 @@ impl Session for MySql {
                 values,
             )
         };
+
         let (mut waiting, mut bytes, mut width) = (Vec::new(), 0, 0);
         values::each_row(rows, "", |row| {
             width = row.len();
@@ -171,12 +174,14 @@ impl Session for MySql {
                 bytes += value.bin_len() as usize;
                 waiting.push(value);
             }
+
             if waiting.len() < INSERT_VALUES && bytes < INSERT_BYTES {
                 return Ok(());
             }
             bytes = 0;
             insert(std::mem::take(&mut waiting), width)
         })?;
+
         if waiting.is_empty() {
             Ok(())
         } else {
@@ -209,11 +214,13 @@ impl Session for MySql {
         let Some([transactions]) = texts(self, &query)?.pop() else {
             return Ok(None);
         };
+
         let query = format!(
             "select column_name, data_type, column_type, is_nullable, column_default is not null, extra, collation_name, column_comment \
              from information_schema.columns {about} order by ordinal_position"
         );
         let columns = texts(self, &query)?.into_iter().map(column).collect();
+
         let query = format!(
             "select index_name, column_name from information_schema.statistics {about} and non_unique = 0 order by index_name, seq_in_index"
         );
@@ -223,6 +230,7 @@ impl Session for MySql {
             .filter(|[index, _]| index == "PRIMARY")
             .map(|[_, name]| name.clone())
             .collect();
+
         let why = "it is a view, or a table without transactions, so a failed run could not be undone; write to a table with `engine = InnoDB`";
         let mut relation = Relation {
             columns,

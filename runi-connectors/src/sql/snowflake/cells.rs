@@ -56,12 +56,14 @@ fn times(values: &ArrayRef, ty: &str, scale: i64) -> Option<StringArray> {
     } else {
         10_i64.pow(u32::try_from(scale).ok().filter(|scale| *scale <= 9)?)
     };
+
     let mut texts = StringBuilder::new();
     for row in 0..values.len() {
         if values.is_null(row) || first.is_null(row) {
             texts.append_null();
             continue;
         }
+
         let units = first.value(row);
         let fraction = fractions.as_ref().map_or(
             units.rem_euclid(per_second) * (NANOSECONDS / per_second),
@@ -75,6 +77,7 @@ fn times(values: &ArrayRef, ty: &str, scale: i64) -> Option<StringArray> {
             u32::try_from(fraction.rem_euclid(NANOSECONDS)).ok()?,
         )
         .map(|time| time.naive_utc());
+
         match (time, ty) {
             // No field accepts this text, so the row is quarantined.
             (None, _) => write!(texts, "{seconds} seconds after 1970"),

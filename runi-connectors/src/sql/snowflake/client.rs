@@ -115,6 +115,7 @@ impl<'a> Call<'a> {
                     .append_pair("retryCount", &earlier.to_string())
                     .append_pair("clientStartTime", &start);
             }
+
             let mut request = Request::builder()
                 .method(if self.body.is_some() { "POST" } else { "GET" })
                 .uri(url.as_str());
@@ -148,6 +149,7 @@ impl Client {
             kind: RequestKind::Login,
             ..Call::new(&http, "/session/v1/login-request", &settings, Some(&body))?
         };
+
         let Answer {
             success,
             message,
@@ -161,6 +163,7 @@ impl Client {
                 why.trim_end_matches('.')
             )));
         }
+
         let tokens = Tokens {
             session: text(&data, "token").to_owned().into(),
             master: text(&data, "masterToken").to_owned().into(),
@@ -170,6 +173,7 @@ impl Client {
             tokens: Mutex::new(tokens),
             statements: AtomicU64::new(0),
         };
+
         // The server accepts a login to a database that it does not find. All tables would seem to be missing.
         if data
             .pointer("/sessionInfo/databaseName")
@@ -191,6 +195,7 @@ impl Client {
         if answer.code.as_deref() != Some(TOKEN_EXPIRED) {
             return Ok(answer);
         }
+
         let mut tokens = runi_model::lock(&self.tokens);
         if tokens.session == used {
             let (body, id) = (
@@ -214,6 +219,7 @@ impl Client {
                 tokens.master = master.to_owned().into();
             }
         }
+
         let new = tokens.session.clone();
         drop(tokens);
         call.send(&self.http, Some(new.as_str()))
@@ -230,6 +236,7 @@ impl Client {
         let Some(interrupt) = interrupt else {
             return self.wait_for(sql, task, &id);
         };
+
         let id = id.as_str();
         let answer = std::thread::scope(|scope| {
             let (done, ended) = mpsc::channel::<()>();
@@ -249,6 +256,7 @@ impl Client {
             drop(done);
             answer
         });
+
         if interrupt.load(Relaxed) {
             Err(ErrorKind::Interrupted.into())
         } else {
@@ -274,6 +282,7 @@ impl Client {
         } else {
             RESULTS
         };
+
         let mut answer = self.call(&Call {
             accept,
             ..Call::new(
@@ -283,6 +292,7 @@ impl Client {
                 Some(&body),
             )?
         })?;
+
         while answer
             .code
             .as_deref()
@@ -338,6 +348,7 @@ impl Answer {
         if self.success {
             return Ok(self.data);
         }
+
         let (code, state, id) = (
             self.code.as_deref().unwrap_or_default(),
             text(&self.data, "sqlState"),
@@ -356,6 +367,7 @@ impl Answer {
         } else {
             format!(", which the query history explains under the ID {id}")
         };
+
         Err(match (code, state.get(..2).unwrap_or_default()) {
             ("003001", _) => io::Error::new(
                 ErrorKind::PermissionDenied,

@@ -32,6 +32,7 @@ pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io
         ))
     };
     let secret = Zeroizing::new(secret.ok_or_else(missing)?);
+
     // A private key never leaves this process, whatever the address says.
     let authenticator = if secret.contains("PRIVATE KEY") {
         Authenticator::KeyPair
@@ -48,6 +49,7 @@ pub(super) fn body(url: &SnowflakeUrl, secret: Option<Zeroizing<Vec<u8>>>) -> io
         ),
         Authenticator::OAuth => ("OAUTH", "TOKEN", secret.trim().to_owned()),
     };
+
     Ok(json!({"data": {
         // The server sends Arrow only to the drivers that it knows, and it shortens the floats in JSON.
         "CLIENT_APP_ID": "Go",

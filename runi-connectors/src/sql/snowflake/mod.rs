@@ -117,6 +117,7 @@ impl Snowflake {
                 "column_name",
             ],
         )?;
+
         rows.retain(|[schema, ..]| schema.eq_ignore_ascii_case(&table.schema));
         rows.sort_by_key(|[_, key, place, _]| (key.clone(), place.parse::<u32>().ok()));
         Ok(rows
@@ -161,6 +162,7 @@ impl Session for Snowflake {
         if self.changes.is_empty() {
             return Ok(());
         }
+
         // All sessions take their locks in the same order.
         self.held.sort();
         let mut all = vec!["begin transaction".to_owned()];
@@ -173,6 +175,7 @@ impl Session for Snowflake {
         } else {
             (vec![all.join(";\n")], Task::RunSeveral(all.len()))
         };
+
         for sql in requests {
             let answer = self.client.ask(&sql, task, None)?;
             if !answer.success {
@@ -201,12 +204,14 @@ impl Session for Snowflake {
             self.create_schema(&own)?;
             self.define(&format!("create table if not exists {versions} (target varchar not null, version bigint not null)"))?;
         }
+
         // It is needed each time, because `create schema` makes the new one the current one.
         let go_home = format!(
             "use schema {}",
             self.home.get_or_insert_with(|| upper(&own.schema))
         );
         self.scratch(&go_home)?;
+
         let row = format!("target = {target}");
         let mut version = number(
             self,
@@ -219,6 +224,7 @@ impl Session for Snowflake {
                 &format!("select max(version) from {versions} where {row}"),
             )?;
         }
+
         let held = Held {
             versions,
             row,
@@ -271,6 +277,7 @@ impl Session for Snowflake {
         // Its stage needs no privilege, and it ends with the session.
         self.scratch(&format!("create temporary table {lines} (v variant)"))?;
         let sent = upload::rows(&self.client, &lines, rows, columns)?;
+
         let run = |sql: String| {
             self.client
                 .ask(&sql, Task::Run, Some(rows.interrupt))?
@@ -281,6 +288,7 @@ impl Session for Snowflake {
                 "copy into {lines} from @%{lines} file_format = (type = json compression = gzip) on_error = abort_statement purge = true"
             ))?;
         }
+
         let value = |(at, column): (usize, &StagedColumn<'_>)| {
             format!(
                 "{} as {}",
@@ -293,6 +301,7 @@ impl Session for Snowflake {
             "create temporary table {typed} as select {} from {lines}",
             values.join(", ")
         ))?;
+
         match number(self, &format!("select count(*) from {typed}"))?.unwrap_or(0) {
             arrived if arrived == sent => Ok(()),
             arrived => Err(io::Error::other(format!(
@@ -333,6 +342,7 @@ impl Session for Snowflake {
         if answer.is_missing() {
             return Ok(None);
         }
+
         let columns = result::named(
             &self.client.http,
             &answer.data()?,
@@ -343,6 +353,7 @@ impl Session for Snowflake {
             keys_are_hints: true,
             ..Relation::default()
         };
+
         if !table.name.starts_with("runi_") {
             relation.primary_key = self
                 .keys("primary", table)?

@@ -73,6 +73,7 @@ pub(super) fn each_row(http: &Http, result: &Value, each: &mut EachRow<'_>) -> i
     } else {
         of_json(items(result, "rowset"), each)?
     };
+
     std::thread::scope(|scope| -> io::Result<()> {
         let (mut chunks, mut loading) = (items(result, "chunks").iter(), VecDeque::new());
         loop {
@@ -98,6 +99,7 @@ pub(super) fn each_row(http: &Http, result: &Value, each: &mut EachRow<'_>) -> i
             };
         }
     })?;
+
     match result.get("total").and_then(Value::as_u64) {
         Some(total) if total > rows as u64 => Err(io::Error::other(format!(
             "the server has sent only {rows} of {total} rows"
@@ -124,6 +126,7 @@ fn download(http: &Http, result: &Value, chunk: &Value) -> io::Result<Vec<u8>> {
             ("x-amz-server-side-encryption-customer-key", key),
         ];
     }
+
     http.send(RequestKind::Transfer, |_| {
         let request = headers
             .iter()
@@ -175,6 +178,7 @@ fn of_arrow(bytes: Vec<u8>, columns: &[Value], each: &mut EachRow<'_>) -> io::Re
         let texts = texts
             .filter(|texts| texts.len() == columns.len())
             .ok_or_else(invalid_answer)?;
+
         let mut cells = Vec::with_capacity(texts.len());
         for row in 0..batch.num_rows() {
             cells.clear();
@@ -203,6 +207,7 @@ fn batches(stream: &Buffer) -> Option<Vec<RecordBatch>> {
         if header.is_empty() {
             continue;
         }
+
         let message = arrow::ipc::root_as_message(header).ok()?;
         let size = usize::try_from(message.bodyLength())
             .ok()

@@ -53,6 +53,7 @@ pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Column
     let is_unlimited = UNLIMITED.iter().any(|(name, length)| {
         base == *name && size.parse::<u64>().is_ok_and(|size| size >= *length)
     });
+
     let (ty, declared) = match base {
         _ if is_unlimited => (base, base),
         "object" | "array" if size.is_empty() => (JSON, base),
@@ -67,6 +68,7 @@ pub(super) fn column([name, ty, kind, nullable, default]: [String; 5]) -> Column
         "timestamp_ltz" | "timestamp_tz" => Values::Instants,
         _ => Values::Other,
     };
+
     Column {
         name: if name.eq_ignore_ascii_case(LOAD) {
             LOAD.to_owned()

@@ -50,6 +50,7 @@ pub(super) fn rows(
             packed.finish()?,
         )
     };
+
     values::each_row(rows, "+00:00", |row| {
         let mut start = '{';
         for (at, (cell, column)) in row.iter().zip(columns).enumerate() {
@@ -66,6 +67,7 @@ pub(super) fn rows(
                 Cell::Bytes(value) => write!(lines, "\"{}\"", hex::encode(value))?,
             }
         }
+
         lines.extend_from_slice(b"}\n");
         count += 1;
         if lines.len() >= FILE_BYTES {
@@ -74,6 +76,7 @@ pub(super) fn rows(
             Ok(())
         }
     })?;
+
     if !lines.is_empty() {
         put(&mut lines, count)?;
     }
@@ -116,6 +119,7 @@ fn encrypt(material: &Value, file: &mut Vec<u8>) -> io::Result<Envelope> {
         }
         Some(())
     }
+
     let master = Zeroizing::new(
         BASE64_STANDARD
             .decode(text(material, "queryStageMasterKey"))
@@ -125,12 +129,14 @@ fn encrypt(material: &Value, file: &mut Vec<u8>) -> io::Result<Envelope> {
     getrandom::fill(&mut key)
         .and_then(|()| getrandom::fill(&mut iv))
         .map_err(|error| io::Error::other(error.to_string()))?;
+
     match master.len() {
         16 => with::<aes::Aes128>(&master, &mut key, &iv, file),
         24 => with::<aes::Aes192>(&master, &mut key, &iv, file),
         _ => with::<aes::Aes256>(&master, &mut key, &iv, file),
     }
     .ok_or_else(invalid_answer)?;
+
     let id = material
         .get("smkId")
         .map(|id| id.as_str().map_or_else(|| id.to_string(), str::to_owned));
@@ -186,21 +192,7 @@ fn destination(stage: &Value, name: &str) -> io::Result<Destination> {
             .to_owned()
     };
     let is_set = |name: &str| stage.get(name).and_then(Value::as_bool) == Some(true);
-    let (bucket, directory) = text(stage, "location")
-        .split_once('/')
-        .unwrap_or((text(stage, "location"), ""));
-    let path = format!(
-        "{directory}{}{name}",
-        if directory.is_empty() || directory.ends_with('/') {
-            ""
-        } else {
-            "/"
-        }
-    );
-    let path: String = url::form_urlencoded::byte_serialize(path.as_bytes())
-        .collect::<String>()
-        .replace("%2F", "/")
-        .replace('+', "%20");
+    let (bucket, path) = bucket_and_path(stage, name);
     let (region, endpoint) = (
         text(stage, "region"),
         text(stage, "endPoint")
@@ -214,6 +206,7 @@ fn destination(stage: &Value, name: &str) -> io::Result<Destination> {
         header,
         credential: None,
     };
+
     Ok(match text(stage, "locationType") {
         "S3" => {
             let host = match endpoint {
@@ -302,6 +295,7 @@ fn send(http: &Http, answer: &Value, name: &str, mut file: Vec<u8>) -> io::Resul
         credential,
     } = destination(stage, name)?;
     let url = http.address(&url)?;
+
     let mut metadata = vec![(digest, BASE64_STANDARD.encode(Sha256::digest(&file)))];
     if let Some(material) = answer
         .get("encryptionMaterial")
@@ -309,6 +303,7 @@ fn send(http: &Http, answer: &Value, name: &str, mut file: Vec<u8>) -> io::Resul
     {
         metadata.extend(encrypt(material, &mut file)?.metadata(credential.is_some()));
     }
+
     let sent = http.send(RequestKind::Transfer, |_| {
         let request = Request::put(url.as_str()).header("content-type", "application/octet-stream");
         let request = header.iter().fold(request, |request, (name, value)| {
@@ -320,6 +315,7 @@ fn send(http: &Http, answer: &Value, name: &str, mut file: Vec<u8>) -> io::Resul
         let mut request = request
             .body(HttpRequestBody::empty())
             .map_err(|_| invalid_answer())?;
+
         if let Some(credential) = &credential {
             AwsAuthorizer::new(credential, "s3", text(stage, "region"))
                 .with_sign_payload(false)
@@ -328,4 +324,24 @@ fn send(http: &Http, answer: &Value, name: &str, mut file: Vec<u8>) -> io::Resul
         Ok(request.map(|_| file.as_slice()))
     });
     sent.map(drop)
+}
+
+/// The bucket of a stage, and the percent-encoded path of the file `name` in it.
+fn bucket_and_path<'a>(stage: &'a Value, name: &str) -> (&'a str, String) {
+    let (bucket, directory) = text(stage, "location")
+        .split_once('/')
+        .unwrap_or((text(stage, "location"), ""));
+    let path = format!(
+        "{directory}{}{name}",
+        if directory.is_empty() || directory.ends_with('/') {
+            ""
+        } else {
+            "/"
+        }
+    );
+    let path: String = url::form_urlencoded::byte_serialize(path.as_bytes())
+        .collect::<String>()
+        .replace("%2F", "/")
+        .replace('+', "%20");
+    (bucket, path)
 }
