@@ -1,7 +1,7 @@
 //! Schema changes and maintenance must leave a Delta table readable and complete.
 
 use crate::sink::support::{delta, rows, schema, spec, write};
-use crate::sink::tables::active_files;
+use crate::sink::tables::{active_files, ids};
 use crate::source::read;
 use arrow::datatypes::{DataType, Field, Schema, TimeUnit};
 use runi_connectors::delta::{ExistingTable, Task};
@@ -69,6 +69,7 @@ fn a_new_local_timestamp_upgrades_the_protocol_at_any_depth() {
             write(&narrow, &[rows(3, 5)]);
             let found = read(root.path(), &location, None, ReadOptions::default());
             assert_eq!(found.rows.len(), count, "{column}");
+            assert!(ids(&root.path().join("t")).ends_with(&[3, 4]));
         }
     }
 }
