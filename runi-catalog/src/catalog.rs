@@ -4,8 +4,7 @@ use crate::summary::without_credentials;
 use runi_model::contract::{Contract, Mask};
 use runi_model::graph::Graph;
 use runi_model::ir::{
-    ContractBinding, Format, Location, Node, NodeKind, Pipeline, Route, SinkNode, SourceNode,
-    path_in_place,
+    ContractBinding, Location, Node, NodeKind, Pipeline, Route, SinkNode, SourceNode, path_in_place,
 };
 use runi_model::name::slug;
 use runi_model::schedule::Schedule;
@@ -123,18 +122,13 @@ fn dataset_id(workspace: &str, environment: &str, herd: &str, place: &str) -> St
 #[must_use]
 pub fn place(sink: &SinkNode, environment: &str, outputs: Option<&str>) -> String {
     let path = &sink.location.path;
-    match (outputs, &sink.location.format, path.rsplit_once('/')) {
+    match (
+        outputs,
+        sink.location.format.connection(),
+        path.rsplit_once('/'),
+    ) {
         (None, ..) => path.clone(),
-        (
-            _,
-            Format::Postgres { .. }
-            | Format::Kafka(_)
-            | Format::Database {
-                connection: Some(_),
-                ..
-            },
-            Some((database, table)),
-        ) => {
+        (_, Some(_), Some((database, table))) => {
             format!("{database}/{environment}_{table}")
         }
         _ if std::path::Path::new(path).starts_with(runi_state::DIRECTORY) => path.clone(),

@@ -14,7 +14,7 @@ use runi_lang::workspace::Workspace;
 use runi_model::compatibility::Verdict::{self, Breaking, Review};
 use runi_model::compatibility::rules::{P002, P003, P006, P007};
 use runi_model::contract::{Contract, Field, OnFail};
-use runi_model::ir::{Csv, Format, Location, Pipeline, Route, SinkColumn, SinkNode};
+use runi_model::ir::{Csv, Format, Location, Pipeline, Route, RowEncoding, SinkColumn, SinkNode};
 use runi_model::sql::SqlEngine;
 use std::cmp::Reverse;
 
@@ -284,8 +284,8 @@ fn lost_column(
             }
             Some(_) => {
                 let is_typed = matches!(
-                    consumer.location.format,
-                    Format::Parquet { .. } | Format::Arrow | Format::Delta
+                    consumer.location.format.capabilities().encoding,
+                    RowEncoding::Parquet | RowEncoding::Arrow
                 );
                 is_typed && drift.retyped == OnFail::Fail
             }

@@ -8,7 +8,7 @@ use crate::run::{RunOptions, scenario_digest, series};
 use runi_io::StorageError;
 use runi_io::connector::{Done, Target, parse};
 use runi_model::interval::Interval;
-use runi_model::ir::{Format, Location, Pipeline, Route, SinkNode};
+use runi_model::ir::{Location, Pipeline, Route, SinkNode};
 use std::collections::BTreeMap;
 
 /// Stands in place of the code in a note that takes another one back. It sorts after each code.
@@ -142,7 +142,7 @@ impl<'a> Notes<'a> {
 /// The table or the directory that has the rows of all intervals.
 fn place(sink: &SinkNode, location: Location) -> Location {
     let fixed = location.path.split("${").next().unwrap_or_default();
-    let is_directory = location.format == Format::Delta || !sink.partition.is_empty();
+    let is_directory = location.format.is_versioned() || !sink.partition.is_empty();
     if location.format.is_database() || is_directory && fixed == location.path {
         return location;
     }

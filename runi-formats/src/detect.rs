@@ -120,7 +120,7 @@ pub(crate) fn explain(
 /// As [`explain`], for a file that could not be read as Parquet or Arrow.
 pub(crate) fn explain_file(spec: &SourceSpec<'_>, file: &DataFile) -> Option<String> {
     // The format of the files in a table is not a choice of the source.
-    if spec.location.format == Format::Delta {
+    if spec.location.format.is_versioned() {
         return None;
     }
     let mut start = Vec::new();

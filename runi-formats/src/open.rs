@@ -45,11 +45,9 @@ pub fn open_files(
         Format::Parquet { .. } => crate::parquet::read::open(spec, files, options),
         Format::Arrow => crate::ipc::read::open(spec, files, options),
         Format::Plugin(used) => crate::plugin::read::open_files(spec, used, files, options),
-        Format::Delta | Format::Postgres { .. } | Format::Database { .. } | Format::Kafka(_) => {
-            Err(StorageError::Engine {
-                context: format!("cannot open source `{}`", spec.name),
-                message: "a table is not a file".to_owned(),
-            })
-        }
+        _ => Err(StorageError::Engine {
+            context: format!("cannot open source `{}`", spec.name),
+            message: "a table is not a file".to_owned(),
+        }),
     }
 }

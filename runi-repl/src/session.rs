@@ -8,7 +8,7 @@ use crate::operations::{OPERATIONS, plain_keys, table};
 use crate::rows::{self, PreviewRows, RowRequest, StopCondition};
 use crate::select::{SelectBuilder, SelectOrder};
 use crate::tokens::{self, Kind, Token, find, join, split};
-use runi_model::ir::{Format, Location};
+use runi_model::ir::Location;
 use runi_model::record::RunRecord;
 use runi_model::sql::readable_name;
 use runi_model::text::plural;
@@ -171,9 +171,8 @@ impl Session {
         let mut next = self.clone();
         let select = next.lower(named(&tokens).1).ok()?;
         let plan = next.chain.plan(&select).ok()?;
-        let is_file = |location: &Location| {
-            location.scheme().is_none() && !matches!(location.format, Format::Database { .. })
-        };
+        let is_file =
+            |location: &Location| location.scheme().is_none() && !location.format.is_database();
         plan.pipeline.locations().all(is_file).then_some(())?;
         let stop = StopCondition {
             flag: stop,

@@ -2,7 +2,7 @@
 //! [OpenLineage conventions](https://openlineage.io/docs/spec/naming), so that lineage connects
 //! across tools.
 
-use runi_model::ir::{KAFKA, POSTGRES, TableName, scheme};
+use runi_model::ir::{KAFKA, POSTGRES, System, TableName, scheme};
 use runi_model::path::normalized;
 use std::path::PathBuf;
 
@@ -28,9 +28,7 @@ impl DatasetNamer {
             return path.to_owned();
         };
         match path.rsplit_once('/') {
-            Some((database, table))
-                if matches!(scheme(path), Some(POSTGRES | KAFKA | "mysql" | "snowflake")) =>
-            {
+            Some((database, table)) if scheme(path).is_some_and(is_server) => {
                 format!("{database}/{}_{table}", own.environment)
             }
             _ if std::path::Path::new(path).starts_with(".runi") => path.to_owned(),
@@ -121,6 +119,10 @@ pub(crate) fn dataset_location(path: &str) -> String {
         location = directory.to_owned();
     }
     location
+}
+
+fn is_server(scheme: &str) -> bool {
+    matches!(scheme, POSTGRES | KAFKA) || System::parse(scheme).is_some()
 }
 
 #[cfg(test)]

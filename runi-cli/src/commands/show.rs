@@ -12,7 +12,7 @@ use clap::{Args, ValueEnum};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::Interval;
-use runi_model::ir::{Format, Pipeline, Route};
+use runi_model::ir::{Pipeline, Route};
 use runi_test::capture::CaptureError;
 use runi_test::view;
 use std::sync::Arc;
@@ -214,7 +214,7 @@ fn output_reader(
                 pipeline.slug
             )))
         }
-        Some(sink) if matches!(sink.location.format, Format::Kafka(_)) => {
+        Some(sink) if sink.location.format.is_log() => {
             let error = CommandError::usage(format!("`{step}` is a topic, which has no end"));
             Err(error.hint(format!(
                 "`runi show {}.{}` computes its rows",

@@ -14,7 +14,7 @@ use runi_model::document::DocumentVersion;
 use runi_model::graph::Graph;
 use runi_model::interval::IntervalUnit;
 use runi_model::ir::{
-    AlertEvent, DEFAULT_MEMORY, Format, Pipeline, Resources as Needed, SinkNode, is_bucket,
+    AlertEvent, DEFAULT_MEMORY, Pipeline, Resources as Needed, SinkNode, is_bucket,
 };
 use runi_model::schedule::{Schedule, Trigger};
 use runi_sbom::{Artifact, ArtifactError};
@@ -531,16 +531,7 @@ fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTree
     });
     let passwords = pipeline
         .locations()
-        .filter_map(|location| match &location.format {
-            Format::Postgres { connection }
-            | Format::Kafka(runi_model::ir::Topic { connection, .. }) => {
-                environment.connections.get(connection)
-            }
-            Format::Database { connection, .. } => {
-                environment.connections.get(connection.as_ref()?)
-            }
-            _ => None,
-        });
+        .filter_map(|location| environment.connections.get(location.format.connection()?));
     let passwords = passwords.flat_map(|connection| connection.secrets());
     let of_plugins = pipeline
         .locations()

@@ -35,6 +35,7 @@ pub(crate) fn what_remains(system: System) -> &'static str {
         System::DuckDb => {
             "the file keeps deleted rows in its blocks; to remove them, copy it with `copy from database` and delete the old one"
         }
+        _ => "the database may keep deleted rows in its logs and backups",
     }
 }
 

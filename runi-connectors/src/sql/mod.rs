@@ -38,7 +38,7 @@ use runi_io::connector::{
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
 use runi_io::source::{OpenSource, ReadOptions, Source, SourceSpec};
-use runi_model::ir::{Format, Location};
+use runi_model::ir::{Format, Location, System};
 use session::{Access, Session};
 use site::Address;
 use std::collections::BTreeMap;
@@ -108,7 +108,13 @@ impl From<Databases> for Connector {
     fn from(inner: Databases) -> Self {
         let inner = Arc::new(inner);
         Self::new("sql", |location| {
-            matches!(location.format, Format::Database { .. })
+            let Format::Database { system, .. } = location.format else {
+                return false;
+            };
+            matches!(
+                system,
+                System::MySql | System::Sqlite | System::DuckDb | System::Snowflake
+            )
         })
         .with_source(inner.clone())
         .with_checkpoints(inner.clone())

@@ -34,7 +34,7 @@ use runi_io::redaction::{HIDDEN, SourcePrivacy};
 use runi_io::rewrites::DownstreamSource;
 use runi_model::contract::{Contract, Field};
 use runi_model::diagnostics::quoted_list;
-use runi_model::ir::{Format, NodeKind, Pipeline, Route};
+use runi_model::ir::{NodeKind, Pipeline, Route};
 use sieve::Seen;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -323,8 +323,8 @@ impl Erasure<'_> {
                     .map(|column| self.person.values(column.role.identifier).count())
                     .sum();
                 // A table keeps the columns that its sink has lost.
-                let is_table = place.report.kind == PlaceKind::Output
-                    && place.location.format == Format::Delta;
+                let is_table =
+                    place.report.kind == PlaceKind::Output && place.location.format.is_versioned();
                 if known == 0 && !is_table || known_then.replace(known) == Some(known) {
                     continue;
                 }
@@ -399,7 +399,7 @@ impl Erasure<'_> {
     fn describe(&self, place: &mut Place<'_>, found: Found, seen: &Seen, has_rows: bool) {
         let mut problems = Vec::new();
         if place.report.kind == PlaceKind::Source && found.rows > 0 {
-            let problem = if matches!(place.location.format, Format::Kafka(_)) {
+            let problem = if place.location.format.is_log() {
                 "Runi cannot delete messages, so those that are unread or wait for a window bring the person back; erase again when the stream has \
                  written them, and let the brokers delete them"
             } else {
@@ -425,7 +425,7 @@ impl Erasure<'_> {
             };
             problems.push(format!("rows that may be about other people name the person, and stay; change them in the sources{or}"));
         }
-        if matches!(place.location.format, Format::Kafka(_))
+        if place.location.format.is_log()
             && place.report.kind != PlaceKind::Source
             && found.rows > 0
         {
@@ -515,7 +515,7 @@ impl Erasure<'_> {
     fn remove(&self, place: &mut Place<'_>, waits_for: Option<&str>) -> Result<(), EngineError> {
         // The log of a table can know the values of files that are gone.
         let may_have = place.report.found.own() > 0
-            || place.location.format == Format::Delta && place.columns().next().is_some();
+            || place.location.format.is_versioned() && place.columns().next().is_some();
         if place.report.kind == PlaceKind::Source || place.location.only_appends() || !may_have {
             return Ok(());
         }

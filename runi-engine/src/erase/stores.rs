@@ -65,7 +65,7 @@ impl<'a> Store<'a> {
                 })
                 .collect());
         }
-        if !is_glob(&whole.location.path) || is_source && whole.location.format != Format::Delta {
+        if !is_glob(&whole.location.path) || is_source && !whole.location.format.is_versioned() {
             return Ok(vec![whole]);
         }
         let path = whole.location.path.trim_end_matches('/');

@@ -15,7 +15,7 @@ use runi_io::hive;
 use runi_io::source::SourceSpec;
 use runi_io::types::to_arrow;
 use runi_model::contract::{Contract, Field, FieldRules, OnFail};
-use runi_model::ir::Format;
+use runi_model::ir::RowEncoding;
 use runi_model::probe::{Answer, Method, Probe, Question};
 use runi_model::types::DataType as LangType;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Footers {
             .flat_map(|file| file.metadata().row_groups())
             .map(|group| group.num_rows().max(0) as u64)
             .sum();
-        let may_be_partitioned = probe.location.format == Format::Delta;
+        let may_be_partitioned = probe.location.format.is_versioned();
         Ok(Some(Self {
             files,
             rows,
@@ -216,7 +216,7 @@ fn footers(
     {
         return Ok(None);
     }
-    if !matches!(spec.location.format, Format::Parquet { .. } | Format::Delta) {
+    if spec.location.format.capabilities().encoding != RowEncoding::Parquet {
         return Ok(None);
     }
 
@@ -226,7 +226,7 @@ fn footers(
     let Some(files) = source.files(spec)? else {
         return Ok(None);
     };
-    if spec.location.format != Format::Delta
+    if !spec.location.format.is_versioned()
         && files
             .iter()
             .any(|file| hive::values(&file.name).next().is_some())

@@ -14,7 +14,7 @@ use runi_io::redaction::HIDDEN;
 use runi_io::source::SourceSpec;
 use runi_model::diagnostics::run::{INCOMPLETE_PUBLISH, OUTPUT_REFUSED};
 use runi_model::glob::is_glob;
-use runi_model::ir::{Format, Location, Pipeline, Route};
+use runi_model::ir::{Location, Pipeline, Route, RowEncoding};
 use runi_model::record::{ReplayedRecord, RunRecord, RunStatus};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -196,11 +196,7 @@ fn cells(record: &str, pipeline: &Pipeline, source: &str, file: &str) -> JsonRec
         .find(|(node, _)| node.name == source)
         .map(|(.., source)| source);
     let source = source.filter(|source| {
-        file != ADDRESS
-            && matches!(
-                source.location.format,
-                Format::Json { .. } | Format::Kafka(_)
-            )
+        file != ADDRESS && source.location.format.capabilities().encoding == RowEncoding::Json
     });
     let json = source
         .and_then(|source| Some(json_fields(&source.contract.as_ref()?.contract)))

@@ -10,7 +10,7 @@ use runi_io::sink::Batch;
 use runi_model::contract::Mask;
 use runi_model::glob::parents;
 use runi_model::ir::{
-    ContractBinding, Format, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in,
+    ContractBinding, NodeKind, Origin, Pipeline, PluginLimits, SinkColumn, plugins_in,
 };
 use runi_model::record::{BatchRecord, FileRecord};
 use serde::Serialize;
@@ -131,7 +131,7 @@ pub(crate) fn series(project: &str, pipeline: &Pipeline) -> String {
 pub(crate) fn place<'a>(pipeline: &Pipeline, input: &'a FileRecord) -> &'a str {
     let is_table = pipeline
         .sources()
-        .any(|(node, source)| node.name == input.name && source.location.format == Format::Delta);
+        .any(|(node, source)| node.name == input.name && source.location.format.is_versioned());
     if is_table {
         input.path.rsplit_once('@').map_or("", |(path, _)| path)
     } else {

@@ -17,7 +17,7 @@ use runi_io::sink::{NO_POSITION, NewPosition, PositionChange};
 use runi_io::source::{Read, ReadBefore, Seen};
 use runi_model::diagnostics::quoted_list;
 use runi_model::document::DocumentVersion;
-use runi_model::ir::{Format, Pipeline, Route, SinkNode, SourceNode, WriteMode};
+use runi_model::ir::{Pipeline, Route, SinkNode, SourceNode, WriteMode};
 use runi_model::record::{BatchRecord, FileRecord, RunRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -373,14 +373,7 @@ impl Start {
         else {
             return false;
         };
-        let has_server = matches!(
-            location.format,
-            Format::Postgres { .. }
-                | Format::Database {
-                    connection: Some(_),
-                    ..
-                }
-        );
+        let has_server = location.format.is_database() && location.format.connection().is_some();
         // The scheme and the server are the first three parts of `postgres://host/database/table`.
         let server = if has_server { 3 } else { 0 };
         let is_same = |earlier: &String| {

@@ -9,7 +9,7 @@ use runi_io::StorageError;
 use runi_io::connector::drain;
 use runi_io::rewrites::{Digests, DownstreamSource, Rewrites, lock};
 use runi_io::source::{InputFile, ReadBefore, ReadOptions, SourceSpec};
-use runi_model::ir::{Format, Node, NodeKind, SourceNode};
+use runi_model::ir::{Node, NodeKind, SourceNode};
 use runi_model::record::FileRecord;
 use runi_sql::{Evaluation, RunClock};
 
@@ -92,8 +92,7 @@ fn node(reader: &DownstreamSource) -> Option<(&Node, &SourceNode)> {
 }
 
 fn follows_versions(reader: &DownstreamSource) -> bool {
-    node(reader)
-        .is_some_and(|(_, source)| source.only_new && source.location.format == Format::Delta)
+    node(reader).is_some_and(|(_, source)| source.only_new && source.location.format.is_versioned())
 }
 
 /// This also holds for a scenario that only overwrites, because the readers of its outputs compare what it has read.

@@ -8,7 +8,7 @@ use arrow::datatypes::{DataType, Float16Type, Float32Type, Float64Type, SchemaRe
 use memchr::memchr;
 use runi_io::batches::without_nulls;
 use runi_model::contract::Mask;
-use runi_model::ir::{Format, Location, SinkColumn};
+use runi_model::ir::{Format, Location, NonFiniteFloats, SinkColumn};
 
 /// Why a value cannot be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,19 +50,13 @@ impl Flaw {
 
     /// Whether a column can have this flaw when it is written.
     fn concerns(self, format: &Format, ty: &DataType, mask: Option<&Mask>) -> bool {
-        let lacks_floats = match format {
-            Format::FixedWidth(_) | Format::Spreadsheet(_) => false,
-            Format::Json { .. } => true,
-            Format::Kafka(topic) => topic.format == runi_model::ir::MessageFormat::Json,
-            Format::Csv(_) | Format::Postgres { .. } => ty.is_nested(),
-            // Nested values are JSON there.
-            Format::Database {
-                system: runi_model::ir::System::Snowflake,
-                ..
-            } => ty.is_nested(),
-            Format::Database { system, .. } => !system.has_all_floats(),
-            Format::Parquet { .. } | Format::Arrow | Format::Delta | Format::Plugin(_) => false,
+        let capabilities = format.capabilities();
+        let lacks_floats = match capabilities.non_finite_floats {
+            NonFiniteFloats::Anywhere => false,
+            NonFiniteFloats::TopLevel => ty.is_nested(),
+            NonFiniteFloats::Nowhere => true,
         };
+
         match self {
             Self::NotFinite => {
                 lacks_floats
@@ -70,9 +64,7 @@ impl Flaw {
                     && !mask.is_some_and(Mask::hides_infinity)
             }
             // A missing row must not reveal what a mask hides.
-            Self::ZeroByte => {
-                matches!(format, Format::Postgres { .. }) && contains(ty, is_text) && mask.is_none()
-            }
+            Self::ZeroByte => !capabilities.stores_nul && contains(ty, is_text) && mask.is_none(),
         }
     }
 }

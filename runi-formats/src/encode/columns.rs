@@ -45,15 +45,9 @@ fn parquet_type(ty: &DataType) -> Option<DataType> {
 /// The type that a sink writes instead of `ty`, if its format lacks this one. `None` for lists, structs and maps.
 pub(crate) fn substitute(format: &Format, ty: &DataType) -> Option<DataType> {
     match format {
-        Format::FixedWidth(_) | Format::Spreadsheet(_) | Format::Plugin(_) => None,
         Format::Parquet { .. } => parquet_type(ty),
         Format::Delta => delta_type(ty).ok().flatten(),
-        Format::Csv(_)
-        | Format::Json { .. }
-        | Format::Arrow
-        | Format::Postgres { .. }
-        | Format::Database { .. }
-        | Format::Kafka(_) => None,
+        _ => None,
     }
 }
 

@@ -21,16 +21,8 @@ impl OwnPlace {
         if location.plugin_connector().is_some() {
             return Location::new(path_in_place(&self.path, path), Format::Arrow);
         }
-        let path = match (&location.format, path.rsplit_once('/')) {
-            (
-                Format::Postgres { .. }
-                | Format::Kafka(_)
-                | Format::Database {
-                    connection: Some(_),
-                    ..
-                },
-                Some((database, table)),
-            ) => {
+        let path = match (location.format.connection(), path.rsplit_once('/')) {
+            (Some(_), Some((database, table))) => {
                 format!("{database}/{}_{table}", self.environment)
             }
             // The state of the workspace, such as quarantines.

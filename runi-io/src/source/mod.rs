@@ -204,13 +204,7 @@ impl<'a> SourceSpec<'a> {
             Format::FixedWidth(ref format) => format.compression,
             Format::Spreadsheet(_) => Compression::Auto,
             Format::Csv(Csv { compression, .. }) | Format::Json { compression } => compression,
-            Format::Parquet { .. }
-            | Format::Arrow
-            | Format::Plugin(_)
-            | Format::Delta
-            | Format::Postgres { .. }
-            | Format::Database { .. }
-            | Format::Kafka(_) => Compression::None,
+            _ => Compression::None,
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::ast::SinkTag;
 use runi_model::contract::{Contract, Duplicates};
 use runi_model::diagnostic::TextRange;
 use runi_model::diagnostics::changes::cannot_follow;
-use runi_model::ir::{DELETED_FIELD, Format, NodeKind, Route, RowAction, RowsNode, SinkNode};
+use runi_model::ir::{DELETED_FIELD, NodeKind, Route, RowAction, RowsNode, SinkNode};
 use runi_model::types::DataType;
 
 fn is_followed(source: &ResolvedEndpoint) -> bool {
@@ -19,7 +19,7 @@ fn is_followed(source: &ResolvedEndpoint) -> bool {
         && source
             .location
             .as_ref()
-            .is_some_and(|location| matches!(location.format, Format::Postgres { .. }))
+            .is_some_and(|location| location.format.capabilities().has_change_feed)
 }
 
 pub(super) fn follows_table(checker: &ScenarioChecker<'_, '_>) -> bool {

@@ -33,8 +33,7 @@ use runi_model::diagnostics::sinks::{
     otherwise_without_switch, same_target, switch_without_otherwise,
 };
 use runi_model::ir::{
-    CheckNode, Condition, Format, MessageFormat, NodeId, Route, SinkLineage, SinkNode, Topic,
-    WriteMode,
+    CheckNode, Condition, NodeId, NonFiniteFloats, Route, SinkLineage, SinkNode, WriteMode,
 };
 use runi_model::sql::{MaskSet, TypedExpr};
 use std::collections::{BTreeMap, BTreeSet};
@@ -512,22 +511,10 @@ fn add_finite_rule(
     rows: &mut RowChoices,
 ) {
     let format = endpoint.location.as_ref().map(|location| &location.format);
-    let lacks_floats =
-        matches!(format, Some(Format::Database { system, .. }) if !system.has_all_floats());
-
-    if lacks_floats
-        || matches!(
-            format,
-            Some(
-                Format::Json { .. }
-                    | Format::Kafka(Topic {
-                        format: MessageFormat::Json,
-                        ..
-                    })
-            )
-        )
+    if format
+        .is_some_and(|format| format.capabilities().non_finite_floats == NonFiniteFloats::Nowhere)
     {
-        let rule = if lacks_floats {
+        let rule = if format.is_some_and(|format| format.is_database()) {
             "the database's requirement that floats are finite"
         } else {
             "JSON's requirement that floats are finite"

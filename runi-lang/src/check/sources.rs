@@ -145,10 +145,12 @@ pub(crate) fn add_referenced_rows_to_sources(checker: &mut ScenarioChecker<'_, '
 
 /// The kind of file that must exist for a source to be read.
 pub(crate) fn requirement_kind(location: &Location) -> RequirementKind {
-    match location.format {
-        Format::Delta => RequirementKind::Directory,
-        _ if is_glob(&location.path) => RequirementKind::Glob,
-        _ => RequirementKind::File,
+    if location.format.is_versioned() {
+        RequirementKind::Directory
+    } else if is_glob(&location.path) {
+        RequirementKind::Glob
+    } else {
+        RequirementKind::File
     }
 }
 

@@ -1,5 +1,8 @@
 //! The values of `type=` in sources and sinks, and their arguments.
 
+use super::System;
+use std::sync::LazyLock;
+
 /// A value of `type=` in a source or sink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectorType {
@@ -13,7 +16,19 @@ pub struct ConnectorType {
 }
 
 /// All types, including planned ones.
-pub const CONNECTOR_TYPES: &[ConnectorType] = &[
+pub static CONNECTOR_TYPES: LazyLock<Vec<ConnectorType>> = LazyLock::new(|| {
+    let databases = System::ALL.iter().map(|system| {
+        if system.is_embedded() {
+            available(system.name(), &[("path", None), ("table", None)])
+        } else {
+            available(system.name(), &[("connection", None), ("table", None)])
+        }
+    });
+    OTHER_TYPES.iter().copied().chain(databases).collect()
+});
+
+/// The types that are not a [`System`].
+const OTHER_TYPES: &[ConnectorType] = &[
     available(
         "csv",
         &[
@@ -66,10 +81,6 @@ pub const CONNECTOR_TYPES: &[ConnectorType] = &[
     },
     planned_stream("pulsar"),
     planned_stream("kinesis"),
-    available("mysql", &[("connection", None), ("table", None)]),
-    available("sqlite", &[("path", None), ("table", None)]),
-    available("duckdb", &[("path", None), ("table", None)]),
-    available("snowflake", &[("connection", None), ("table", None)]),
     planned("bigquery"),
     planned("redshift"),
     planned("iceberg"),

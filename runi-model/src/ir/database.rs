@@ -1,26 +1,99 @@
-//! Tables in MySQL and Snowflake, and of the files of SQLite and DuckDB.
+//! The database systems that the compiler knows, and the addresses of their tables.
 //!
 //! The path of a table is that of its database, followed by its name: `mysql://host/shop/orders` or `data/shop.db/orders`. So the rules for
 //! paths also hold for a database file, and each of its tables is a dataset of its own.
 
-use super::{Format, Location, SnowflakeUrl, TableName};
+use super::{Format, Location, NonFiniteFloats, SnowflakeUrl, TableName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A database system other than PostgreSQL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum System {
-    /// Also MariaDB.
-    MySql,
-    Sqlite,
-    DuckDb,
-    Snowflake,
+/// Everything that the compiler needs to know about a database system.
+pub(super) struct SystemSpec {
+    /// The value of `type=`, and the scheme of its addresses.
+    name: &'static str,
+    /// The product name, for messages.
+    title: &'static str,
+    endpoint: SystemEndpoint,
+    /// Whether `table=` can be qualified with a schema.
+    has_schemas: bool,
+    pub(super) non_finite_floats: NonFiniteFloats,
+}
+
+/// How a source or sink names its database.
+enum SystemEndpoint {
+    /// `path=` names a local file.
+    File,
+    /// `connection=` has a URL of the form `scheme://user@host:port/database?option=value`.
+    Server {
+        schemes: &'static [&'static str],
+        default_port: u16,
+        /// The allowed options. None of them may select another host or database.
+        options: &'static [&'static str],
+    },
+    /// `connection=` has a URL that this function validates and converts to a canonical address.
+    CustomUrl(fn(&str) -> Option<String>),
+}
+
+/// Derives the enum and its lookups from one table, so that they cannot disagree.
+macro_rules! systems {
+    ($($variant:ident => $spec:expr,)*) => {
+        /// A database system other than PostgreSQL.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(rename_all = "lowercase")]
+        #[non_exhaustive]
+        pub enum System {
+            $($variant,)*
+        }
+
+        impl System {
+            /// Every system, in the order of the table.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            pub(super) fn spec(self) -> SystemSpec {
+                match self {
+                    $(Self::$variant => $spec,)*
+                }
+            }
+        }
+    };
+}
+
+systems! {
+    MySql => SystemSpec {
+        name: "mysql",
+        title: "MySQL",
+        endpoint: SystemEndpoint::Server {
+            schemes: &["mysql", "mariadb"],
+            default_port: 3306,
+            options: &["sslmode", "sslrootcert"],
+        },
+        has_schemas: false,
+        non_finite_floats: NonFiniteFloats::Nowhere,
+    },
+    Sqlite => SystemSpec {
+        name: "sqlite",
+        title: "SQLite",
+        endpoint: SystemEndpoint::File,
+        has_schemas: false,
+        non_finite_floats: NonFiniteFloats::Nowhere,
+    },
+    DuckDb => SystemSpec {
+        name: "duckdb",
+        title: "DuckDB",
+        endpoint: SystemEndpoint::File,
+        has_schemas: true,
+        non_finite_floats: NonFiniteFloats::Anywhere,
+    },
+    Snowflake => SystemSpec {
+        name: "snowflake",
+        title: "Snowflake",
+        endpoint: SystemEndpoint::CustomUrl(|url| Some(SnowflakeUrl::parse(url)?.address())),
+        has_schemas: true,
+        non_finite_floats: NonFiniteFloats::TopLevel,
+    },
 }
 
 impl System {
-    pub const ALL: [Self; 4] = [Self::MySql, Self::Sqlite, Self::DuckDb, Self::Snowflake];
-
     /// The tables that Runi creates for itself.
     const OWN_TABLES: [&str; 5] = [
         "runi_loads",
@@ -33,18 +106,16 @@ impl System {
     /// The value of `type=`.
     #[must_use]
     pub fn name(self) -> &'static str {
-        match self {
-            Self::MySql => "mysql",
-            Self::Sqlite => "sqlite",
-            Self::DuckDb => "duckdb",
-            Self::Snowflake => "snowflake",
-        }
+        self.spec().name
     }
 
     /// Reads the value of `type=`.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|system| system.name() == name)
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|system| system.name() == name)
     }
 
     /// The system of a file that starts with these bytes.
@@ -58,7 +129,7 @@ impl System {
             .then_some(Self::DuckDb)
     }
 
-    /// Reads the value of `table=`. Only DuckDB and Snowflake have schemas, and DuckDB's default is left out. `None` if the name
+    /// Reads the value of `table=`. DuckDB's default schema is left out. `None` if the name
     /// is invalid, or belongs to Runi.
     #[must_use]
     pub fn table(self, text: &str) -> Option<TableName> {
@@ -80,45 +151,59 @@ impl System {
     /// Whether `table=` can have a schema.
     #[must_use]
     pub fn has_schemas(self) -> bool {
-        matches!(self, Self::DuckDb | Self::Snowflake)
+        self.spec().has_schemas
     }
 
-    /// Whether a column of floats can have NaN and infinity.
+    /// Whether a database is a local file, rather than the target of a connection.
     #[must_use]
-    pub fn has_all_floats(self) -> bool {
-        matches!(self, Self::DuckDb | Self::Snowflake)
+    pub fn is_embedded(self) -> bool {
+        matches!(self.spec().endpoint, SystemEndpoint::File)
+    }
+
+    /// The system that a valid connection URL belongs to.
+    #[must_use]
+    pub fn of_url(url: &str) -> Option<Self> {
+        on_server(url).map(|(system, _)| system)
+    }
+
+    /// The canonical address of a database, without the user and the options. `None` if `url` is not
+    /// a valid URL for this system.
+    fn address(self, url: &str) -> Option<String> {
+        let (schemes, default_port, options) = match self.spec().endpoint {
+            SystemEndpoint::File => return None,
+            SystemEndpoint::CustomUrl(address) => return address(url),
+            SystemEndpoint::Server {
+                schemes,
+                default_port,
+                options,
+            } => (schemes, default_port, options),
+        };
+
+        let (scheme, rest) = url.split_once("://")?;
+        let (server, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let is_allowed = |pair: &str| match pair.split_once('=') {
+            Some((name, _)) => options.contains(&name),
+            None => pair.is_empty(),
+        };
+        if !schemes.contains(&scheme) || rest.contains('#') || !query.split('&').all(is_allowed) {
+            return None;
+        }
+
+        server_address(self.name(), server, &format!(":{default_port}"))
     }
 }
 
 impl fmt::Display for System {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::MySql => "MySQL",
-            Self::Sqlite => "SQLite",
-            Self::DuckDb => "DuckDB",
-            Self::Snowflake => "Snowflake",
-        })
+        f.write_str(self.spec().title)
     }
 }
 
-/// The system and the address of a database of MySQL or Snowflake.
+/// The system and the canonical address of the database at a connection URL.
 pub(super) fn on_server(url: &str) -> Option<(System, String)> {
-    let snowflake = SnowflakeUrl::parse(url).map(|url| (System::Snowflake, url.address()));
-    snowflake.or_else(|| Some((System::MySql, mysql_database(url)?)))
-}
-
-/// The address of a MySQL database, without the user and the settings of the connection. `None` if the URL is not that of such a database, or
-/// has a setting that is not about TLS.
-fn mysql_database(url: &str) -> Option<String> {
-    let rest = url
-        .strip_prefix("mysql://")
-        .or_else(|| url.strip_prefix("mariadb://"))
-        .filter(|rest| !rest.contains('#'))?;
-    let (rest, settings) = rest.split_once('?').unwrap_or((rest, ""));
-    let is_known = |setting: &str| {
-        setting.is_empty() || setting.starts_with("sslmode=") || setting.starts_with("sslrootcert=")
-    };
-    server_address("mysql", rest, ":3306").filter(|_| settings.split('&').all(is_known))
+    System::ALL
+        .iter()
+        .find_map(|system| Some((*system, system.address(url)?)))
 }
 
 /// The address of a database with `user@server/name`. It has no user, and no port if this is the default one.
@@ -163,13 +248,5 @@ impl Location {
             }
         )
         .then_some(file)
-    }
-}
-
-impl Format {
-    /// Whether this is a table of any database.
-    #[must_use]
-    pub fn is_database(&self) -> bool {
-        matches!(self, Self::Postgres { .. } | Self::Database { .. })
     }
 }

@@ -1,6 +1,6 @@
 //! Streams whose source is a PostgreSQL table. Their sinks follow its changes.
 
-use super::{Format, Node, NodeKind, Pipeline, SourceNode};
+use super::{Node, NodeKind, Pipeline, SourceNode};
 
 /// The field of such a source that is true for a row which the table does not have any more.
 pub const DELETED_FIELD: &str = "_deleted";
@@ -12,9 +12,7 @@ impl Pipeline {
         let name = &self.stream.as_ref()?.sources.first()?.name;
         let node = self.nodes.iter().find(|node| node.name == *name)?;
         match &node.kind {
-            NodeKind::Source(source)
-                if matches!(source.location.format, Format::Postgres { .. }) =>
-            {
+            NodeKind::Source(source) if source.location.format.capabilities().has_change_feed => {
                 Some((node, source))
             }
             _ => None,

@@ -38,7 +38,7 @@ pub enum Format {
     /// A Kafka topic.
     Kafka(super::Topic),
     Delta,
-    /// A table in MySQL, SQLite, DuckDB or Snowflake.
+    /// A table in any [`System`].
     Database {
         system: System,
         /// How the environment logs in. `None` for a file.
@@ -315,12 +315,6 @@ impl Format {
             Self::Postgres { .. } => POSTGRES,
             Self::Plugin(_) => super::PLUGIN,
         }
-    }
-
-    /// Whether a sink can keep the rows of earlier runs.
-    #[must_use]
-    pub fn is_table(&self) -> bool {
-        *self == Self::Delta || self.is_database()
     }
 
     /// The settings that must be equal so that a source can read the output of a sink.

@@ -3,6 +3,7 @@
 //! All references are resolved: names are node ids, reusable steps are expanded, contracts and masks are attached. The engine reads no
 //! files except the data.
 
+mod capabilities;
 mod connector_type;
 mod database;
 mod during;
@@ -21,6 +22,7 @@ mod stream;
 mod table_name;
 mod write_mode;
 
+pub use capabilities::{Capabilities, NonFiniteFloats, RowEncoding, StorageKind};
 pub use connector_type::{CONNECTOR_TYPES, ConnectorType, is_default_argument};
 pub use database::System;
 pub use follower::DELETED_FIELD;

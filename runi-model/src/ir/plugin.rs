@@ -154,7 +154,7 @@ impl Location {
     /// Whether rows that were written here stay, because Runi can neither replace nor remove them.
     #[must_use]
     pub fn only_appends(&self) -> bool {
-        matches!(self.format, Format::Kafka(_)) || self.plugin_connector().is_some()
+        self.format.is_log() || self.plugin_connector().is_some()
     }
 }
 

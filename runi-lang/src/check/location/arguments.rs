@@ -127,8 +127,10 @@ impl EndpointArguments<'_, '_> {
             runi_model::ir::KAFKA => self.topic(),
             "delta" => Some(Location::new(self.table_or_path()?, Format::Delta)),
             POSTGRES => self.database_table(),
-            "mysql" | "sqlite" | "duckdb" | "snowflake" => self.table_of(System::parse(&ty.text)?),
             other => {
+                if let Some(system) = System::parse(other) {
+                    return self.table_of(system);
+                }
                 if let Some((plugin, declared)) = self.plugin_type() {
                     return self.of_plugin(plugin, declared, ty);
                 }
@@ -489,9 +491,8 @@ impl EndpointArguments<'_, '_> {
 
     /// `time_travel=` of a sink with a Delta table.
     pub(super) fn time_travel(&mut self, location: Option<&Location>) -> Option<Duration> {
-        location.filter(|location| {
-            self.kind == EndpointKind::Sink && location.format == Format::Delta
-        })?;
+        location
+            .filter(|location| self.kind == EndpointKind::Sink && location.format.is_versioned())?;
         let value = self.values.get("time_travel").cloned()?;
         let (message, help) = match value.text.parse::<Duration>() {
             Ok(time) if time.ms >= 60_000 => return Some(time),
@@ -633,8 +634,8 @@ impl EndpointArguments<'_, '_> {
         };
 
         let (message, help) = match format {
-            Format::Delta => return,
-            Format::Postgres { .. } | Format::Database { .. } => (
+            _ if format.is_versioned() => return,
+            _ if format.is_database() => (
                 "`partition=` needs files or a Delta table",
                 "write `type=delta`, or remove `partition=`",
             ),

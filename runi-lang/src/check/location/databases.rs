@@ -28,7 +28,7 @@ impl EndpointArguments<'_, '_> {
         }
 
         self.check_fixed(&table)?;
-        if matches!(system, System::MySql | System::Snowflake) {
+        if !system.is_embedded() {
             return self.database_table();
         }
 
@@ -65,13 +65,7 @@ impl EndpointArguments<'_, '_> {
 
     /// Reports a connection to another system than `type=` says.
     pub(super) fn check_system(&mut self, connection: &EndpointArgument, url: &str) -> Option<()> {
-        let found = match scheme(url) {
-            Some(scheme) if scheme.starts_with(POSTGRES) => POSTGRES,
-            scheme => scheme
-                .and_then(System::parse)
-                .unwrap_or(System::MySql)
-                .name(),
-        };
+        let found = System::of_url(url).map_or(POSTGRES, System::name);
         let ty = self.values.get("type")?.text.clone();
         if ty == found {
             return Some(());
