@@ -1,47 +1,15 @@
 //! The brokers of an environment, and contracts for their topics.
 
 use crate::error::CommandError;
-use crate::workspace;
-use runi_connectors::kafka::{Described, Kafka, KafkaLogin};
+use runi_connectors::kafka::{Described, Kafka};
 use runi_interop::import::{Format, Input, Options, import};
 use runi_interop::{Imported, contract_name};
-use runi_lang::workspace::{Connection, Workspace};
+use runi_lang::workspace::Workspace;
 use runi_model::ir::{Brokers, Location, MessageFormat, Topic};
 use std::path::{Component, Path};
 
 /// The number of JSON messages from which a contract is guessed.
 const SAMPLE: u64 = 10_000;
-
-/// The brokers of the workspace's environment.
-pub(crate) fn brokers(workspace: &Workspace, root: &Path) -> Kafka {
-    let connections = &workspace.environment().connections;
-    let login = |(name, connection): (&String, &Connection)| {
-        let Connection {
-            password,
-            registry,
-            registry_password,
-            ..
-        } = connection.clone();
-        Some((
-            name.clone(),
-            KafkaLogin {
-                brokers: Brokers::parse(&connection.url)?,
-                password,
-                registry,
-                registry_password,
-            },
-        ))
-    };
-    let secrets = workspace::secrets(
-        workspace,
-        connections.values().flat_map(Connection::secrets),
-    );
-    Kafka::new(
-        connections.iter().filter_map(login).collect(),
-        secrets,
-        root.to_path_buf(),
-    )
-}
 
 /// Whether the environment has a connection to Kafka with this name.
 pub(crate) fn has_connection(workspace: &Workspace, name: &str) -> bool {

@@ -6,16 +6,12 @@ use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_connectors::object::{StoreSettings, configure_stores};
-use runi_connectors::plugin::Plugins;
-use runi_connectors::postgres::Postgres;
-use runi_connectors::sql::Databases;
-use runi_connectors::{Login, file_connectors};
+use runi_connectors::{ConnectorSettings, Login, all_connectors, file_connectors};
 use runi_engine::run::RunOptions;
-use runi_io::connector::{Connector, Connectors, OwnPlace};
+use runi_io::connector::{Connectors, OwnPlace};
 use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins};
 use runi_lang::workspace::{
-    Connection, Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace,
+    Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace,
 };
 use runi_model::diagnostic::{Diagnostic, Severity, render};
 use runi_model::diagnostics::sinks::PARTIAL_ROWS;
@@ -193,32 +189,7 @@ pub(crate) fn run_options(workspace: &Workspace, root: &Path) -> RunOptions {
 
 /// The connectors for the places that the workspace's environment names.
 pub(crate) fn connectors(workspace: &Workspace, root: &Path) -> Connectors {
-    let environment = workspace.environment().clone();
-    let of_stores = secrets(workspace, environment.store_secrets());
-    configure_stores(StoreSettings {
-        values: environment.stores.clone(),
-        secrets: of_stores,
-        root: root.to_path_buf(),
-    });
-    let (used, for_plugins) = (
-        environment
-            .plugins
-            .iter()
-            .map(|installed| Arc::clone(&installed.plugin))
-            .collect(),
-        environment.clone(),
-    );
-    let connectors = file_connectors()
-        .with(Connector::from(Plugins::new(
-            used,
-            root.to_path_buf(),
-            move |reference| secret(&for_plugins, reference),
-        )))
-        .with(Connector::from(databases(workspace, root)))
-        .with(Connector::from(crate::topics::brokers(workspace, root)))
-        .with(Connector::from(other_databases(workspace, root)))
-        .with_secrets(root, move |reference| secret(&environment, reference));
-
+    let connectors = all_connectors(&connector_settings(workspace, root));
     match own_place(workspace) {
         Some(place) => connectors.with_outputs(place),
         None => connectors,
@@ -234,36 +205,33 @@ pub(crate) fn own_place(workspace: &Workspace) -> Option<OwnPlace> {
     })
 }
 
-/// The PostgreSQL databases of the workspace's environment.
-pub(crate) fn databases(workspace: &Workspace, root: &Path) -> Postgres {
-    let (logins, passwords) = logins(workspace);
-    Postgres::new(logins, passwords, root.to_path_buf())
-}
+/// The connections, plugins and secrets of the workspace's environment.
+pub(crate) fn connector_settings(workspace: &Workspace, root: &Path) -> ConnectorSettings {
+    let environment = workspace.environment().clone();
 
-/// The databases of MySQL and Snowflake in the environment, and the files of SQLite and DuckDB.
-pub(crate) fn other_databases(workspace: &Workspace, root: &Path) -> Databases {
-    let (logins, passwords) = logins(workspace);
-    Databases::new(logins, passwords, root.to_path_buf())
-}
+    let mut connections = BTreeMap::new();
+    let mut schema_registries = BTreeMap::new();
+    for (name, connection) in environment.connections.clone() {
+        if let Some(url) = connection.registry {
+            let password = connection.registry_password;
+            schema_registries.insert(name.clone(), Login { url, password });
+        }
+        let (url, password) = (connection.url, connection.password);
+        connections.insert(name, Login { url, password });
+    }
 
-fn logins(workspace: &Workspace) -> (BTreeMap<String, Login>, SecretOrigins) {
-    let connections = &workspace.environment().connections;
-    let login = |(name, connection): (&String, &Connection)| {
-        (
-            name.clone(),
-            Login {
-                url: connection.url.clone(),
-                password: connection.password.clone(),
-            },
-        )
-    };
-    let passwords = secrets(
-        workspace,
-        connections
-            .values()
-            .filter_map(|connection| connection.password.as_ref()),
-    );
-    (connections.iter().map(login).collect(), passwords)
+    ConnectorSettings {
+        root: root.to_path_buf(),
+        connections,
+        schema_registries,
+        stores: environment.stores.clone(),
+        plugins: environment
+            .plugins
+            .iter()
+            .map(|installed| Arc::clone(&installed.plugin))
+            .collect(),
+        secrets: Arc::new(move |reference| secret(&environment, reference)),
+    }
 }
 
 /// How a data file, or the directory of a table, is read. `key` is the reference of the secret that encrypts the file.

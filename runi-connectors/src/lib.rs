@@ -30,4 +30,4 @@ mod registration;
 pub mod sql;
 
 pub use common::connections::Login;
-pub use registration::file_connectors;
+pub use registration::{ConnectorSettings, SecretResolver, all_connectors, file_connectors};

@@ -1,9 +1,19 @@
 //! The built-in connectors.
 
+use crate::Login;
 use crate::delta::connector::DeltaConnector;
+use crate::kafka::{Kafka, KafkaLogin};
 use crate::local::Local;
-use crate::object::Objects;
+use crate::object::{Objects, StoreSettings, configure_stores};
+use crate::plugin::Plugins;
+use crate::postgres::Postgres;
+use crate::sql::Databases;
 use runi_io::connector::Connectors;
+use runi_io::secret::{SecretOrigin, SecretOrigins};
+use runi_model::ir::{Brokers, Plugin};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The connectors that need no connection settings: files and Delta tables, on the local disk and
 /// in object stores.
@@ -13,4 +23,103 @@ pub fn file_connectors() -> Connectors {
         .with(Local.into())
         .with(Objects.into())
         .with(DeltaConnector.into())
+}
+
+/// Every built-in connector. Nothing connects until a location is used.
+///
+/// The object store settings apply to the whole process.
+#[must_use]
+pub fn all_connectors(settings: &ConnectorSettings) -> Connectors {
+    configure_stores(StoreSettings {
+        values: settings.stores.clone(),
+        secrets: settings.origins(settings.stores.values()),
+        root: settings.root.clone(),
+    });
+    let secrets = Arc::clone(&settings.secrets);
+
+    file_connectors()
+        .with(settings.plugin_connectors().into())
+        .with(settings.postgres().into())
+        .with(settings.kafka().into())
+        .with(settings.databases().into())
+        .with_secrets(&settings.root, move |reference| secrets(reference))
+}
+
+/// Maps a `secret://` reference to where its value is stored.
+pub type SecretResolver = Arc<dyn Fn(&str) -> Option<SecretOrigin> + Send + Sync>;
+
+/// What connectors need from an environment in `Runi.toml`.
+#[derive(Clone)]
+pub struct ConnectorSettings {
+    /// The workspace directory.
+    pub root: PathBuf,
+    /// All connections, by name.
+    pub connections: BTreeMap<String, Login>,
+    /// Schema registries, by the name of their connection.
+    pub schema_registries: BTreeMap<String, Login>,
+    /// Object store settings, such as `AWS_REGION`. Values may be secret references.
+    pub stores: BTreeMap<String, String>,
+    pub plugins: Vec<Arc<Plugin>>,
+    pub secrets: SecretResolver,
+}
+
+impl ConnectorSettings {
+    /// The PostgreSQL connector.
+    #[must_use]
+    pub fn postgres(&self) -> Postgres {
+        Postgres::new(
+            self.connections.clone(),
+            self.passwords(),
+            self.root.clone(),
+        )
+    }
+
+    /// The connector for MySQL, SQLite, DuckDB and Snowflake.
+    #[must_use]
+    pub fn databases(&self) -> Databases {
+        Databases::new(
+            self.connections.clone(),
+            self.passwords(),
+            self.root.clone(),
+        )
+    }
+
+    /// The Kafka connector.
+    #[must_use]
+    pub fn kafka(&self) -> Kafka {
+        let logins = self.connections.iter().filter_map(|(name, connection)| {
+            let registry = self.schema_registries.get(name);
+            let login = KafkaLogin {
+                brokers: Brokers::parse(&connection.url)?,
+                password: connection.password.clone(),
+                registry: registry.map(|registry| registry.url.clone()),
+                registry_password: registry.and_then(|registry| registry.password.clone()),
+            };
+            Some((name.clone(), login))
+        });
+        Kafka::new(logins.collect(), self.passwords(), self.root.clone())
+    }
+
+    fn plugin_connectors(&self) -> Plugins {
+        let secrets = Arc::clone(&self.secrets);
+        Plugins::new(self.plugins.clone(), self.root.clone(), move |reference| {
+            secrets(reference)
+        })
+    }
+
+    /// Where the passwords of all connections are stored, for [`runi_io::secret::password`].
+    pub(crate) fn passwords(&self) -> SecretOrigins {
+        let logins = self
+            .connections
+            .values()
+            .chain(self.schema_registries.values());
+        self.origins(logins.filter_map(|login| login.password.as_ref()))
+    }
+
+    fn origins<'a>(&self, values: impl Iterator<Item = &'a String>) -> SecretOrigins {
+        values
+            .filter(|value| value.starts_with("secret://"))
+            .filter_map(|reference| Some((reference.clone(), (self.secrets)(reference)?)))
+            .collect()
+    }
 }

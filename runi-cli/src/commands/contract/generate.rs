@@ -212,7 +212,7 @@ fn import_tables(
         .get(connection)
         .map_or("", |found| &found.url);
     if let Some(found) = database_tables::of_server(
-        &workspace::other_databases(&workspace, &root),
+        &workspace::connector_settings(&workspace, &root).databases(),
         connection,
         url,
         &names,
@@ -220,7 +220,7 @@ fn import_tables(
     ) {
         return Ok((connection.to_owned(), found?.0));
     }
-    let databases = workspace::databases(&workspace, &root);
+    let databases = workspace::connector_settings(&workspace, &root).postgres();
     let tables = databases.tables(connection, &names)?;
     let (imported, _) = database_tables::of_postgres(&databases, connection, &tables, options)?;
     Ok((connection.to_owned(), imported))
@@ -234,7 +234,8 @@ fn import_topics(
     global: &Global,
     shell: &Shell,
 ) -> Result<Vec<Source>, CommandError> {
-    let kafka = topics::brokers(&workspace::open(global)?, &workspace::root(global)?);
+    let kafka =
+        workspace::connector_settings(&workspace::open(global)?, &workspace::root(global)?).kafka();
     let named: Vec<String> = args
         .sources
         .iter()

@@ -97,7 +97,7 @@ pub(super) fn exec(
     }
     let mut location = match &args.connection {
         Some(connection) if topics::has_connection(&workspace, connection) => topics::location(
-            &topics::brokers(&workspace, &workspace::root(global)?),
+            &workspace::connector_settings(&workspace, &workspace::root(global)?).kafka(),
             connection,
             data,
         )?,
