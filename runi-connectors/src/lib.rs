@@ -21,6 +21,7 @@
 
 mod common;
 pub mod delta;
+#[cfg_attr(not(feature = "kafka"), path = "kafka/disabled.rs")]
 pub mod kafka;
 mod local;
 pub mod object;

@@ -37,6 +37,7 @@ pub mod pgcopy;
 pub mod plain;
 pub mod plugin;
 pub mod shapes;
+#[cfg_attr(not(feature = "xlsx"), path = "sheet/disabled.rs")]
 pub mod sheet;
 pub mod text;
 pub mod typed;

@@ -1,5 +1,6 @@
 //! Storage errors, with stable codes.
 
+use runi_model::error::MissingFeature;
 use runi_model::ir::{Location, POSTGRES, System, scheme};
 use runi_model::text::quoted;
 use runi_plugin::PluginError;
@@ -349,6 +350,12 @@ impl From<StateError> for StorageError {
             path,
             source,
         }
+    }
+}
+
+impl From<MissingFeature> for StorageError {
+    fn from(error: MissingFeature) -> Self {
+        Self::environment(error.code(), error.to_string())
     }
 }
 

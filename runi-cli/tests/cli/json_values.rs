@@ -55,6 +55,7 @@ fn errors(space: &Space) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "sqlite"), ignore = "needs the sqlite feature")]
 fn every_format_keeps_the_values() {
     let places = [
         r#"type=csv, path="out/a.csv""#,

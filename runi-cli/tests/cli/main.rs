@@ -20,6 +20,7 @@ mod comment;
 mod compatibility;
 mod contract_history;
 mod coverage;
+#[cfg(all(feature = "mysql", feature = "sqlite"))]
 mod databases;
 mod dbt;
 mod deletion_vectors;
@@ -47,6 +48,7 @@ mod init_from;
 mod intervals;
 mod jobs;
 mod json_values;
+#[cfg(feature = "kafka")]
 mod kafka;
 mod kept_rows;
 mod lineage;

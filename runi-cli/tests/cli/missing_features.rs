@@ -24,6 +24,40 @@ fn assert_needs(feature: &str, is_enabled: bool, result: CommandResult) {
 }
 
 #[test]
+fn connectors_need_their_features() {
+    const CSV: &str = r#"type=csv, path="out/rows.csv""#;
+    const CONNECTIONS: &str = r#"
+[env.dev.connections]
+db = { url = "mysql://ann@127.0.0.1:1/shop" }
+bus = { url = "kafka://127.0.0.1:1" }
+"#;
+
+    for (feature, is_enabled, arguments) in [
+        ("kafka", cfg!(feature = "kafka"), "connection=bus, topic=t"),
+        ("mysql", cfg!(feature = "mysql"), "connection=db, table=t"),
+        (
+            "sqlite",
+            cfg!(feature = "sqlite"),
+            r#"path="a.db", table=t"#,
+        ),
+    ] {
+        let sink = format!("type={feature}, {arguments}");
+        let space = Space::rows_with("id,name\n1,a\n", &[(CSV, &sink)]);
+        space.write("Runi.toml", space.text("Runi.toml") + CONNECTIONS);
+
+        space.runi(&["check"]).exits(0);
+        assert_needs(feature, is_enabled, space.runi(&["run"]));
+    }
+}
+
+#[test]
+fn spreadsheets_need_their_feature() {
+    let source = ("@source(type=csv", "@source(type=spreadsheet");
+    let space = Space::rows_with("not a workbook", &[source]);
+    assert_needs("xlsx", cfg!(feature = "xlsx"), space.runi(&["run"]));
+}
+
+#[test]
 fn importing_go_needs_its_feature() {
     let space = Space::empty();
     space.write("order.go", "package shop\ntype Order struct { ID int64 }\n");

@@ -1,5 +1,6 @@
 //! Spreadsheets, encodings and other shapes of files. `runi-cli/tests/shapes/make.py` has written the files.
 
+#[cfg(feature = "xlsx")]
 mod sheets;
 mod text;
 mod tools;

@@ -225,6 +225,7 @@ fn mistakes_have_a_way_out() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "sqlite"), ignore = "needs the sqlite feature")]
 fn a_new_field_reaches_the_table_on_a_day_without_rows() {
     let table = "type=delta, path=\"out/orders\"";
     for (since, mode, place) in [

@@ -1,26 +1,11 @@
 //! Describes the messages of topics, for commands that make contracts.
 
-use super::Kafka;
 use super::decode::{BUILT_IN, Messages, Writer};
 use super::read::TopicLog;
 use super::registry::Registered;
+use super::{Described, Kafka};
 use runi_io::StorageError;
 use runi_model::ir::{Location, MessageFormat, Topic};
-
-/// What the values of a topic look like.
-#[derive(Debug)]
-pub enum Described {
-    /// Some messages as JSON lines.
-    Json(Vec<u8>),
-    /// The newest schema, after those that it refers to.
-    Avro(Vec<String>),
-    /// The newest schema, the full name of its first message, and the path and the text of each file that it may import.
-    Protobuf {
-        text: String,
-        message: Option<String>,
-        imports: Vec<(String, String)>,
-    },
-}
 
 impl Kafka {
     /// The names of the topics of a connection, except for those that start with `_`.

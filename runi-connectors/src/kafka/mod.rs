@@ -11,9 +11,10 @@ mod fetch;
 mod produce;
 mod read;
 mod registry;
+mod types;
 mod write;
 
-pub use describe::Described;
+pub use types::{Described, KafkaLogin};
 
 use client::Cluster;
 use produce::Plan;
@@ -24,23 +25,11 @@ use runi_io::connector::{Connector, DeliveryGuarantee};
 use runi_io::secret::SecretOrigins;
 use runi_io::sink::{Ending, Sink, SinkSpec, TransactionalSink};
 use runi_io::source::{Log, LogSource, OpenSource, ReadOptions, Source, SourceSpec};
-use runi_model::ir::{Brokers, Format, KAFKA, Location, Topic};
+use runi_model::ir::{Format, KAFKA, Location, Topic};
 use runi_model::lock;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-
-/// How to log in to brokers, and to their schema registry.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KafkaLogin {
-    pub brokers: Brokers,
-    /// The reference of the secret that is the password.
-    pub password: Option<String>,
-    /// Such as `https://user@host:8081`.
-    pub registry: Option<String>,
-    /// As `password`.
-    pub registry_password: Option<String>,
-}
 
 /// The brokers of an environment.
 #[derive(Debug)]

@@ -15,12 +15,14 @@ mod definition;
 mod duckdb;
 mod erase;
 mod load;
+#[cfg(feature = "mysql")]
 mod mysql;
 mod read;
 mod session;
 mod site;
 mod snowflake;
 mod spelling;
+#[cfg(feature = "sqlite")]
 mod sqlite;
 mod state;
 mod transaction;

@@ -1,9 +1,11 @@
 //! Finds the database of a table, and connects to it.
 
 use super::duckdb::DuckDb;
+#[cfg(feature = "mysql")]
 use super::mysql::MySql;
 use super::session::{Access, Session};
 use super::snowflake::Snowflake;
+#[cfg(feature = "sqlite")]
 use super::sqlite::Sqlite;
 use super::{Shared, read};
 use crate::common::connections::Login;
@@ -11,6 +13,8 @@ use runi_io::path::output_file;
 use runi_io::source::SourceSpec;
 use runi_io::source::local::{check_inside, resolve};
 use runi_io::{LATER, StorageError};
+#[cfg(not(all(feature = "mysql", feature = "sqlite")))]
+use runi_model::error::MissingFeature;
 use runi_model::ir::{Format, Location, System, TableName, database};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -135,6 +139,7 @@ pub(super) struct Site {
 
 #[derive(Debug)]
 pub(super) enum Kind {
+    #[cfg_attr(not(feature = "mysql"), expect(dead_code))]
     MySql(Login),
     Snowflake(Login),
     /// The paths have no links.
@@ -278,9 +283,15 @@ impl Shared {
                 .transpose()
         };
         Ok(match &site.kind {
+            #[cfg(feature = "mysql")]
             Kind::MySql(login) => MySql::open(&login.url, password(login)?, access).map(boxed),
+            #[cfg(not(feature = "mysql"))]
+            Kind::MySql(_) => return Err(MissingFeature::new("mysql", "MySQL databases").into()),
             Kind::Snowflake(login) => Snowflake::open(&login.url, password(login)?).map(boxed),
+            #[cfg(feature = "sqlite")]
             Kind::Sqlite(path) => Sqlite::open(path, access).map(boxed),
+            #[cfg(not(feature = "sqlite"))]
+            Kind::Sqlite(_) => return Err(MissingFeature::new("sqlite", "SQLite files").into()),
             Kind::DuckDb(path) => DuckDb::start(&self.root, &site.shown)?
                 .attach(path, access)
                 .map(boxed),

@@ -2,7 +2,7 @@
 
 use super::table::{Row, walk};
 use super::value::Value;
-use super::{MAX_FILE, with_workbook};
+use super::{DetectedSheet, MAX_FILE, with_workbook};
 use crate::text;
 use runi_io::StorageError;
 use runi_io::source::DataFile;
@@ -15,16 +15,6 @@ const ROWS: usize = 50;
 
 /// How the last row of a report starts if it is not a record.
 const TOTALS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "gesamt"];
-
-/// Where the table of a workbook probably is.
-#[derive(Debug)]
-pub struct DetectedSheet {
-    pub sheet: Sheet,
-    /// The names of the other sheets that are not hidden.
-    pub others: Vec<String>,
-    /// What the user should check. They quote no cell.
-    pub remarks: Vec<String>,
-}
 
 /// A row that is not empty.
 struct Seen {

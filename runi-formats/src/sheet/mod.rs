@@ -10,14 +10,16 @@
 //! The rows become lines of text, so that they are converted, quarantined and replayed like those of CSV. Each row of the sheet is one line,
 //! and tabs separate its cells, which have the escapes of JSON.
 
+mod common;
 mod detect;
 mod ods;
 mod table;
 mod value;
 mod workbook;
 
-pub use detect::{DetectedSheet, detect_sheet};
-pub(crate) use value::is_error;
+pub use common::DetectedSheet;
+pub(crate) use common::is_error;
+pub use detect::detect_sheet;
 
 use crate::path_columns;
 use crate::text::{

@@ -1,5 +1,6 @@
 //! The values of cells, and their texts.
 
+use super::common::IN_CELL;
 use arrow::datatypes::DataType;
 use chrono::{NaiveDate, NaiveTime, TimeDelta};
 use runi_model::ir::{Notation, column_letters};
@@ -12,9 +13,6 @@ const SERIAL_DATES: std::ops::Range<f64> = 10_000.0..100_000.0;
 
 /// A formula that no program has calculated.
 pub(super) const NO_VALUE: &str = "#FORMULA without a value";
-
-/// Joins the name of an error and the address of its cell.
-const IN_CELL: &str = " in cell ";
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
@@ -36,18 +34,6 @@ pub(super) struct Texts<'a> {
     pub(super) notation: &'a Notation,
     pub(super) nulls: &'a [String],
     pub(super) is_1904: bool,
-}
-
-/// Whether a text stands for an error of a cell. It is text, so that a replay also refuses it until somebody has corrected it.
-pub(crate) fn is_error(text: &str) -> bool {
-    let is_address = |address: &str| {
-        let row = address.trim_start_matches(|c: char| c.is_ascii_uppercase());
-        row.len() < address.len() && row.parse::<u32>().is_ok()
-    };
-    text.starts_with('#')
-        && text
-            .rsplit_once(IN_CELL)
-            .is_some_and(|(_, address)| is_address(address))
 }
 
 impl Value {

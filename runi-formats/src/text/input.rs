@@ -109,6 +109,7 @@ impl Read for Input {
 }
 
 /// The first `limit` bytes of a file, decompressed but not converted.
+#[cfg(feature = "xlsx")]
 pub(crate) fn whole(source: &str, file: &DataFile, limit: usize) -> Result<Vec<u8>, StorageError> {
     let mut bytes = Vec::new();
     Input::open(&source.into(), file, &Arc::default())?.append_stored(&mut bytes, limit)?;

@@ -10,6 +10,7 @@ mod lines;
 
 pub(crate) use frame::Framing;
 pub use frame::Span;
+#[cfg(feature = "xlsx")]
 pub(crate) use input::whole;
 pub use input::{converted, decompressed};
 

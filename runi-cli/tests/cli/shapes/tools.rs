@@ -97,6 +97,7 @@ fn another_layout_does_not_remove_labels() {
 }
 
 #[test]
+#[cfg(feature = "xlsx")]
 fn init_finds_the_arguments() {
     let space = Space::empty();
     space.write(
@@ -170,6 +171,7 @@ fn a_changed_argument_is_a_change_and_is_not_emitted() {
 }
 
 #[test]
+#[cfg(feature = "xlsx")]
 fn gen_tells_a_header_from_remarks_and_says_what_it_chose() {
     let space = Space::empty();
     space.write("a.xlsx", file("headers.xlsx"));

@@ -82,6 +82,7 @@ fn a_first_batch_is_not_replaced_after_the_log_has_deleted_it() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "sqlite"), ignore = "needs the sqlite feature")]
 fn a_renamed_stream_does_not_add_its_rows_again() {
     for sink in [
         TABLE,

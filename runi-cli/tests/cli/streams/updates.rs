@@ -28,6 +28,7 @@ fn counts(space: &Space, table: &str) -> Vec<u64> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "sqlite"), ignore = "needs the sqlite feature")]
 fn late_rows_replace_their_windows_until_these_are_final() {
     let database = r#"@sink(type=sqlite, path="out/shop.db", table=counts, contract=Count, mode=replace, by=window_start)"#;
     let space = space(&[
