@@ -53,7 +53,9 @@ conformance! {
     local_partitions: files("out", Format::parquet(), WriteMode::OVERWRITE).partitioned();
     delta_append: files("out", Format::Delta, WriteMode::Append);
     delta_overwrite: files("out", Format::Delta, WriteMode::OVERWRITE);
+    #[cfg(feature = "sqlite")]
     sqlite: database_file(System::Sqlite);
+    #[cfg(feature = "kafka")]
     kafka: topic();
 
     #[ignore = "needs the DuckDB CLI"]
@@ -63,6 +65,7 @@ conformance! {
     #[ignore = "needs PostgreSQL"]
     postgres_overwrite: postgres_table(WriteMode::OVERWRITE);
     #[ignore = "needs MySQL or MariaDB"]
+    #[cfg(feature = "mysql")]
     mysql: mysql_table();
     #[ignore = "needs S3"]
     s3_file: files("s3://bucket", Format::parquet(), WriteMode::OVERWRITE);
@@ -118,6 +121,7 @@ fn postgres_table(mode: WriteMode) -> Fixture {
     })
 }
 
+#[cfg(feature = "mysql")]
 fn mysql_table() -> Fixture {
     let (database, logins) = server();
     let format = Format::Database {
@@ -130,6 +134,7 @@ fn mysql_table() -> Fixture {
     })
 }
 
+#[cfg(feature = "kafka")]
 fn topic() -> Fixture {
     use rdkafka::mocking::MockCluster;
     use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART as UNKNOWN;
