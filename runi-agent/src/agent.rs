@@ -107,6 +107,7 @@ impl Agent {
         {
             std::fs::remove_file(file.path())?;
         }
+
         let agent = Self {
             options,
             connector,
@@ -166,6 +167,7 @@ impl Agent {
     pub async fn serve(self: Arc<Self>) -> Status {
         let mut backoff = RECONNECT.backoff();
         let mut renewed: Option<Instant> = None;
+
         loop {
             if renewed.is_none_or(|renewed| renewed.elapsed() > RENEWAL_INTERVAL)
                 && let Ok(certificate) = self
@@ -181,6 +183,7 @@ impl Agent {
                     self.connect(&addresses);
                 }
             }
+
             match self.register().await {
                 Ok(()) => backoff = RECONNECT.backoff(),
                 Err(error) if error.code() == Code::PermissionDenied => return error,
@@ -214,6 +217,7 @@ impl Agent {
                 .map(|data| data.herd.clone().unwrap_or_else(|| "*".to_owned()))
                 .collect(),
         };
+
         let mut orders = self
             .call(async |client| client.register(request).await)
             .await?;
@@ -225,12 +229,14 @@ impl Agent {
                 |error| tracing::debug!(%error, "the connection to the cluster has ended"),
             );
             let Ok(Some(order)) = order else { break };
+
             match order.order {
                 Some(order::Order::Start(start)) => {
                     let run = start.run.clone().unwrap_or_default();
                     let (cancel, cancelled) = watch::channel(false);
                     let key = (run.id.clone(), run.attempt);
                     lock(&self.active).insert(key.clone(), cancel);
+
                     let agent = Arc::clone(self);
                     tokio::spawn(async move {
                         run::run(&agent, start, cancelled).await;

@@ -43,6 +43,7 @@ impl Agent {
             .limits
             .create(&name, &LIMITS)
             .map_err(LaunchError::io("limit the build"))?;
+
         // Only Linux gives the slice its own root file system.
         let root = if cfg!(target_os = "linux") {
             Path::new("/input")
@@ -70,6 +71,7 @@ impl Agent {
             written: Vec::new(),
             secrets: BTreeMap::new(),
         };
+
         let (mut child, _input) = spawn(self, slice, Stdio::piped()).await?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let ended = async {
@@ -84,6 +86,7 @@ impl Agent {
             return Err(CommitBuildError::Timeout(BUILD_TIMEOUT));
         };
         let status = status.map_err(LaunchError::io("wait for the build"))?;
+
         let text = |bytes: &[u8]| {
             String::from_utf8_lossy(bytes.get(..MAX_MESSAGES).unwrap_or(bytes))
                 .trim()

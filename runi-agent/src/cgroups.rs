@@ -100,10 +100,12 @@ impl CgroupHierarchy {
             memory: None,
             threads: None,
         };
+
         for (controller, parent, is_unified) in &self.parents {
             let path = parent.join(slice);
             std::fs::create_dir_all(&path)?;
             groups.add(path.clone());
+
             let write = |file: &str, value: String| std::fs::write(path.join(file), value);
             match *controller {
                 "memory" => {
@@ -141,6 +143,7 @@ impl CgroupHierarchy {
                 }
             }
         }
+
         if resources.io > 0 {
             let refused = |reason: &io::Error| {
                 io::Error::other(format!(
@@ -168,6 +171,7 @@ fn limit_disks(group: &Path, is_unified: bool, limit: u64) -> io::Result<()> {
         {
             continue;
         }
+
         let number = std::fs::read_to_string(disk.path().join("dev"))?;
         let number = number.trim();
         if is_unified {
@@ -221,17 +225,20 @@ fn parent(limit: &CgroupController, own: &str) -> io::Result<(PathBuf, bool)> {
             };
         }
     }
+
     let group = own
         .lines()
         .find_map(|line| line.strip_prefix("0::"))
         .ok_or(io::ErrorKind::NotFound)?;
     let own = Path::new(MOUNT).join(group.trim_start_matches('/'));
+
     // A v2 cgroup with processes cannot delegate controllers, so move this process to a leaf.
     if group != "/" {
         let agent = own.join("runi-agent");
         std::fs::create_dir_all(&agent)?;
         std::fs::write(agent.join("cgroup.procs"), "0")?;
     }
+
     let path = own.join(SLICES);
     std::fs::create_dir_all(&path)?;
     // In v2, `blkio` is called `io`.

@@ -86,6 +86,7 @@ pub(crate) fn out_of_reach(
             )
         })
     };
+
     let problems = start
         .directories
         .iter()
@@ -115,6 +116,7 @@ impl AttemptOutcome {
         else {
             return self;
         };
+
         let mut output = JobOutput {
             stdout,
             stderr,
@@ -132,6 +134,7 @@ impl AttemptOutcome {
                 ..JobOutput::default()
             };
         }
+
         if self.state != State::Cancelled && !outcome.is_empty() {
             self.reason = outcome;
         }

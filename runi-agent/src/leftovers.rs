@@ -24,21 +24,25 @@ pub(crate) fn remove(artifacts: &Path, limits: &CgroupHierarchy) -> io::Result<(
         );
         std::fs::remove_file(path)?;
     }
+
     let is_own = |group: &PathBuf| {
         let name = group.file_name().unwrap_or_default().to_string_lossy();
         attempts.iter().any(|attempt| name.starts_with(attempt))
     };
     let (mut own, others): (Vec<PathBuf>, Vec<PathBuf>) =
         limits.groups().into_iter().partition(is_own);
+
     // The kernel does not remove a cgroup that still has processes.
     let stays = |group: &PathBuf| std::fs::remove_dir(group).is_err() && group.exists();
     own.retain(stays);
+
     std::thread::Builder::new().spawn(move || {
         let start = std::time::Instant::now();
         while !own.is_empty() && start.elapsed() < END {
             std::thread::sleep(INTERVAL);
             own.retain(stays);
         }
+
         // These may belong to an agent that never returns. Their timestamps are unreliable, because
         // the clock can jump.
         std::thread::sleep(START);

@@ -197,6 +197,7 @@ impl MountPlan {
             data.extend(places.mounts);
             root = places.root;
         }
+
         // A scenario of another herd must not take a changed file for a new one. Nothing else of
         // its state is shown.
         let graph = Graph::new(
@@ -229,12 +230,14 @@ impl MountPlan {
                 untold.push(reader.slug.clone());
             }
         }
+
         states.insert(state(
             &root,
             &directory_of(run, "erasures", &run.herd),
             &root,
             "",
         )?);
+
         // One scenario reads what another one writes. A file cannot be replaced while it has a
         // mount of its own.
         let written: BTreeSet<PathBuf> = data
@@ -250,6 +253,7 @@ impl MountPlan {
                 .any(|path| written.contains(path))
         };
         data.retain(|mount| mount.target.ends_with(runi_state::DIRECTORY) || !is_shown(mount));
+
         Ok(Self {
             root,
             mounts: data.into_iter().chain(states).collect(),
@@ -371,6 +375,7 @@ mod tests {
             });
         data.iter()
             .for_each(|data| std::fs::create_dir(&data.path).unwrap());
+
         let read = |path: &str| {
             let source = serde_json::json!({ "source": { "location": { "path": path, "format": { "type": "parquet" } }, "contract": null } });
             let node = serde_json::json!({
@@ -383,6 +388,7 @@ mod tests {
             };
             MountPlan::of(&pipeline, &Run::default(), "", &data).map(|places| places.mounts)
         };
+
         assert_eq!(read("data/missing.csv").unwrap().len(), 1);
         let cover = Mount {
             target: common.join(".runi"),
@@ -391,6 +397,7 @@ mod tests {
             writable: false,
         };
         assert!(read("../common/*/*.jsonl").unwrap().contains(&cover));
+
         for hidden in ["/run/token", "/state/runi/key", "../../run/token"] {
             assert!(
                 read(hidden).unwrap_err().to_string().contains("cannot use"),

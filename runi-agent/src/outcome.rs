@@ -66,6 +66,7 @@ impl AttemptOutcome {
             .and_then(Value::as_array)
             .and_then(|runs| runs.last());
         let reported = record.and_then(|record| RunRecord::deserialize(record).ok());
+
         let (state, (cause, reason)) = match exit_code(status) {
             0 => (State::Succeeded, (EndCause::Success, String::new())),
             _ if groups.ran_out_of_memory() => (
@@ -87,6 +88,7 @@ impl AttemptOutcome {
                 failure(code, record, reported.as_ref(), last_error, groups),
             ),
         };
+
         let has_lost_a_step = state == State::Failed
             && record.is_some_and(|record| record["error"]["code"] == SLICE_LOST.id);
         let record = record
@@ -169,6 +171,7 @@ fn failure(
             format!("the signal {} has killed it", signal_name(code - SIGNALLED)),
         );
     }
+
     // A run can continue without a thread that was rejected, and then find problems in its data.
     if let Some(limit) = groups.ran_out_of_threads().filter(|_| code != PROBLEMS) {
         return (
@@ -184,6 +187,7 @@ fn failure(
             format!("the agent cannot isolate it: {last_error}"),
         );
     }
+
     let reason = match record
         .and_then(recorded_failure)
         .unwrap_or_else(|| last_error.to_owned())
@@ -194,6 +198,7 @@ fn failure(
         }
         error => error,
     };
+
     // A command can fail after its run has succeeded.
     (
         reported
@@ -213,6 +218,7 @@ fn recorded_failure(record: &Value) -> Option<String> {
         let error = error
             .replace(&format!("`runi run {slug} --accept-gaps`"), &trigger)
             .replace("`runi run --accept-gaps`", &trigger);
+
         let lack = error
             .split_once("; increase `--memory`")
             .filter(|_| record["error"]["code"] == OUT_OF_MEMORY.id);
@@ -221,6 +227,7 @@ fn recorded_failure(record: &Value) -> Option<String> {
             |(lack, _)| format!("{lack}; ask for more with `@resources(memory=…)`"),
         ));
     }
+
     let failed = record
         .pointer("/verdicts")?
         .as_array()?

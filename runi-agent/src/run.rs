@@ -68,6 +68,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         environment: run.environment.clone(),
     })
     .filter(|own| !own.path.is_empty());
+
     let fetched = fetch(agent, &run, &archive).await;
     let failed = |error: &LaunchError| AttemptOutcome::failed(error.to_string());
     let mut end = match &fetched {
@@ -83,6 +84,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
     {
         (end.cause, end.reason) = failure;
     }
+
     let slices = end.usage.into_iter().chain(steps.stop().await).collect();
     let usage = Usage {
         duration_ms: end.duration.as_millis() as u64,
@@ -90,6 +92,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         slices,
         ..Usage::default()
     };
+
     let root = directories_of(&run.herd, &agent.options.data)
         .first()
         .map(|root| root.to_path_buf())
@@ -106,6 +109,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         )
         .to_json(MAX_RECORD)
     });
+
     let _ = tokio::fs::remove_file(&archive).await;
     let report = ReportEndRequest {
         attempt: Some(attempt(&run)),
@@ -117,6 +121,7 @@ pub(crate) async fn run(agent: &Agent, start: Start, cancelled: watch::Receiver<
         usage: Some(usage),
         work: work.unwrap_or_default(),
     };
+
     let mut backoff = REPORT_RETRY.backoff();
     while let Err(error) = agent
         .call(async |client| client.report_end(report.clone()).await)
@@ -150,6 +155,7 @@ async fn execute(
         Some(pipeline) => MountPlan::of(pipeline, run, &start.outputs, &agent.options.data)?,
         None => return Err(LaunchError::MissingScenario),
     };
+
     // Other systems have no limits, so the run computes all steps itself.
     if cfg!(target_os = "linux") {
         steps.start(agent, run).await?;
@@ -159,6 +165,7 @@ async fn execute(
         .limits
         .create(&name(run), &limits)
         .map_err(LaunchError::io("limit the run"))?;
+
     #[cfg(unix)]
     let relay = if start.hosts.is_empty() {
         None
@@ -169,6 +176,7 @@ async fn execute(
     let socket = relay.as_ref().map(|relay| relay.path.clone());
     #[cfg(not(unix))]
     let socket = None;
+
     let out_of_reach = job::out_of_reach(&start, pipelines, &places);
     let domain = pipelines
         .first()
@@ -179,11 +187,13 @@ async fn execute(
     } else {
         None
     };
+
     let has_network = start.network;
     let mut slice = slice(agent, start, run, archive, places, &limits, socket);
     slice.arguments.extend(out_of_reach);
     slice.groups.clone_from(&groups.paths);
     mount_step_sockets(&mut slice, steps);
+
     let (mut child, stdin) = spawn(agent, slice, Stdio::piped()).await?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let output = async {
@@ -197,6 +207,7 @@ async fn execute(
         }
         output
     };
+
     let stopped = follower
         .as_ref()
         .map_or_else(|| cancelled.clone(), |follower| follower.stop.subscribe());
@@ -210,9 +221,11 @@ async fn execute(
     };
     let ((cpu, duration, status), output, last_error) =
         tokio::join!(measured, output, send_log(agent, run, stderr));
+
     // Without its input, the run ends.
     drop(stdin);
     let status = status.map_err(LaunchError::io("wait for the run"))?;
+
     let was_cancelled = *stopped.borrow();
     let usage = Some(usage::measure("", &groups.paths, cpu));
     let end = AttemptOutcome {
@@ -266,6 +279,7 @@ pub(crate) async fn spawn(
     let input = slice
         .to_input()
         .map_err(LaunchError::io("describe the slice"))?;
+
     let mut command = Command::new(&agent.options.program);
     command
         .arg("slice")
@@ -277,6 +291,7 @@ pub(crate) async fn spawn(
         .kill_on_drop(true);
     #[cfg(unix)]
     command.process_group(0);
+
     let spawned = command
         .stdin(Stdio::piped())
         .stdout(stdout)
@@ -286,6 +301,7 @@ pub(crate) async fn spawn(
         "start `{}`",
         agent.options.program.display()
     )))?;
+
     let mut stdin = child.stdin.take().ok_or(LaunchError::MissingStdin)?;
     // If the process has ended already, its exit code says more.
     let _ = stdin.write_all(&input).await;
@@ -309,6 +325,7 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
             Err(error) => return Err(LaunchError::Fetch(error)),
         }
     };
+
     let (path, run, engine) = (archive.to_owned(), run.clone(), agent.options.engine);
     let find = move || -> Result<Vec<Pipeline>, LaunchError> {
         std::fs::write(&path, fetched.archive)
@@ -320,12 +337,14 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
             .filter_map(Override::variable)
             .collect();
         let mut pipelines = Vec::new();
+
         // An erasure searches the locations that the artifact declares, even while an override
         // names others.
         if variables.is_empty() || run.job().is_for_herd() {
             let plan = artifact.plan(&run.environment)?;
             pipelines = plan.ok_or(LaunchError::IncompatibleArtifact)?;
         }
+
         // With other values, the scenario may use other files.
         if !variables.is_empty() {
             let compiled = CompiledArtifact::of(&artifact, &run.environment, variables, &engine);
@@ -335,6 +354,7 @@ async fn fetch(agent: &Agent, run: &Run, archive: &Path) -> Result<Vec<Pipeline>
                     .pipelines,
             );
         }
+
         pipelines.retain(|pipeline| run.job().is_for_herd() || pipeline.slug == run.scenario);
         Ok(pipelines)
     };
@@ -408,6 +428,7 @@ fn slice(
         ),
         (PathBuf::from(TOKEN), start.token.into_bytes()),
     ]);
+
     if let Some(socket) = socket {
         mounts.push(shown(&socket, SOCKET));
         let line = |host: &String| {
@@ -428,6 +449,7 @@ fn slice(
         );
         files.insert("/etc/nsswitch.conf".into(), b"hosts: files\n".to_vec());
     }
+
     let artifact = format!("{ARCHIVE}@{}", run.artifact);
     let memory = engine_memory(limits).to_string();
     // Only the scenario itself needs its files and secrets, not the whole workspace.
@@ -444,6 +466,7 @@ fn slice(
     } else {
         scenario
     };
+
     let during = ["--start", &run.interval, "--end", &run.interval]
         .into_iter()
         .filter(|_| !run.interval.is_empty());
@@ -466,6 +489,7 @@ fn slice(
             &memory,
         ])
         .map(str::to_owned);
+
     let request = start
         .job
         .map(|request| (JOB_REQUEST.to_owned(), request.encode_to_vec()));
@@ -475,6 +499,7 @@ fn slice(
         .filter_map(Override::variable)
         .map(|(name, value)| format!("--var={name}={value}"));
     let arguments = arguments.chain(variables).collect();
+
     Slice {
         root: places.root,
         mounts,
@@ -547,6 +572,7 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
     let Some(mut stderr) = stderr else {
         return String::new();
     };
+
     let pending = Mutex::new(LogBuffer::default());
     let lock = || runi_model::lock(&pending);
     let read = async {
@@ -562,6 +588,7 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
         }
         lock().has_ended = true;
     };
+
     let send = async {
         let (mut last_error, mut offset) = (String::new(), 0);
         loop {
@@ -588,9 +615,11 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
                     pending.has_ended && pending.text.is_empty(),
                 )
             };
+
             if let Some(error) = text.lines().rfind(|line| line.starts_with("error")) {
                 error.clone_into(&mut last_error);
             }
+
             // Job logs are not stored, because a warning could identify the data subject.
             if !text.is_empty() && !run.job().is_some() {
                 let length = text.len() as u64;
@@ -610,6 +639,7 @@ async fn send_log(agent: &Agent, run: &Run, stderr: Option<ChildStderr>) -> Stri
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             }
+
             if is_last {
                 return last_error;
             }

@@ -49,6 +49,7 @@ impl StepSlice {
             .limits
             .create(&format!("{}-{label}", name(run)), &limits);
         let groups = groups.map_err(LaunchError::io(format!("limit the step `{step}`")))?;
+
         let slice = Slice {
             root: SPILLS.into(),
             mounts: vec![spills(run, &agent.options.data)?],
@@ -64,6 +65,7 @@ impl StepSlice {
             written: Vec::new(),
             secrets: BTreeMap::new(),
         };
+
         let socket = socket_path(agent, run, label);
         let listener =
             listen(&socket).map_err(LaunchError::io(format!("create `{}`", socket.display())))?;

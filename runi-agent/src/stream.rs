@@ -111,6 +111,7 @@ impl StreamSupervisor {
             ) {
                 return last;
             }
+
             // A kill can cut a line.
             let Ok(StreamReport {
                 runs,
@@ -122,6 +123,7 @@ impl StreamSupervisor {
                 continue;
             };
             last = String::from_utf8_lossy(&line).into_owned();
+
             let Some(stream) = stream.filter(|_| {
                 runs.iter()
                     .all(|record| record.status == RunStatus::Succeeded)

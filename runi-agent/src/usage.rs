@@ -38,12 +38,14 @@ pub(crate) fn measure(step: &str, groups: &[PathBuf], process_cpu: Option<u64>) 
                 .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
         })
     };
+
     // cgroup v2 counts microseconds, and v1 nanoseconds.
     let milliseconds = |newer: Option<u64>, older: Option<u64>| {
         newer
             .map(|time| time / 1000)
             .or(older.map(|time| time / 1_000_000))
     };
+
     SliceUsage {
         step: step.to_owned(),
         cpu_ms: milliseconds(

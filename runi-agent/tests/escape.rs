@@ -48,6 +48,7 @@ mod linux {
                 |()| "done".to_owned(),
             )
         };
+
         match name {
             "write an output" => io(fs::write("out/result.csv", "1")),
             "read an input" => io(fs::read("input.csv").map(drop)),

@@ -171,6 +171,7 @@ impl Catalog {
             environment: environment.to_owned(),
             ..Self::default()
         };
+
         let sinks = || {
             pipelines
                 .iter()
@@ -181,6 +182,7 @@ impl Catalog {
                 catalog.add_output(pipeline, sink, &place(sink, environment, outputs))
             })
             .collect();
+
         // Each sink is a node, and then each source. So the rules that order scenarios also decide
         // which source reads which sink.
         let paths = |sink: &SinkNode| {
@@ -203,6 +205,7 @@ impl Catalog {
                 .chain(readers)
                 .map(|(read, paths)| (read, paths.into_iter().flatten())),
         );
+
         let (mut next_source, mut next_sink) = (written.len().., written.iter());
         for pipeline in pipelines {
             let mut datasets: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
@@ -215,6 +218,7 @@ impl Catalog {
                 if found.is_empty() {
                     found.push(catalog.add_input(pipeline, node, source));
                 }
+
                 let herd = pipeline.herd_in(workspace);
                 for at in &found {
                     if let Some(dataset) = catalog
@@ -227,6 +231,7 @@ impl Catalog {
                 }
                 datasets.insert(&node.name, found);
             }
+
             for (sink, at) in pipeline.sinks.iter().zip(&mut next_sink) {
                 catalog.connect(pipeline, sink, *at, &datasets);
             }
@@ -252,6 +257,7 @@ impl Catalog {
             dataset.is_temporary = declared.find(&dataset.id).is_none();
             self.moved.extend(dataset.moved.iter().cloned());
         }
+
         for before in &declared.datasets {
             let stayed: BTreeSet<&String> = self
                 .find(&before.id)
@@ -324,6 +330,7 @@ impl Catalog {
             &without_credentials(&source.location.path),
             &source.location,
         );
+
         if let Some(dataset) = self
             .datasets
             .get_mut(at)
@@ -369,6 +376,7 @@ impl Catalog {
                 .get_mut(at)
                 .map(|dataset| dataset.upstream.insert(from));
         }
+
         for lineage in pipeline
             .lineage
             .iter()
@@ -384,6 +392,7 @@ impl Catalog {
             let origins: BTreeSet<ColumnAt> = origins
                 .filter_map(|(dataset, name)| self.column_named(dataset, name))
                 .collect();
+
             for from in &origins {
                 self.column_mut(*from)
                     .map(|column| column.downstream.insert(to));

@@ -80,6 +80,7 @@ impl Health {
         if dataset.writer.is_none() {
             return (Self::Input, String::new());
         }
+
         let last = outcome.last.as_ref();
         if let Some(run) = last.filter(|run| run.state() != State::Succeeded) {
             return (Self::Failed, run.reason.clone());
@@ -90,6 +91,7 @@ impl Health {
                 format!("it is {} late for its schedule", age(late.as_secs())),
             );
         }
+
         let Some(published) = outcome.published else {
             return (Self::Empty, String::new());
         };
@@ -107,6 +109,7 @@ impl Health {
                 ),
             );
         }
+
         let Some(run) = last else {
             return (Self::Good, String::new());
         };
@@ -120,6 +123,7 @@ impl Health {
                 ),
             );
         }
+
         let Some(rule) = run.broken_rules.first() else {
             return (Self::Good, String::new());
         };

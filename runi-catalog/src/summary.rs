@@ -101,6 +101,7 @@ pub fn summarize(run: &Run) -> RunSummary {
         time: run.ended.or(run.started).or(run.created),
         ..RunSummary::default()
     };
+
     let Ok(record) = serde_json::from_str::<RunRecord>(&run.record) else {
         return summary;
     };
@@ -111,6 +112,7 @@ pub fn summarize(run: &Run) -> RunSummary {
             *rows = rows.saturating_add(file.rows);
         }
     }
+
     RunSummary {
         duration_ms: record.duration_ms,
         interval: short(record.interval.as_deref().unwrap_or_default()),

@@ -52,9 +52,11 @@ pub fn check_site<B>(
         .cloned()
         .or_else(header)
         .ok_or(OriginError::MissingHost)?;
+
     if !is_own(&authority.host().to_ascii_lowercase()) {
         return Err(OriginError::UnknownHost(authority.host().to_owned()));
     }
+
     match request.headers().get(ORIGIN) {
         Some(origin)
             if origin

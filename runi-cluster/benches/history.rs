@@ -26,6 +26,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("usage: history STATE RUNS");
         return Ok(());
     };
+
     let transaction = Database::open(Path::new(state).join("barn/state.redb"))?.begin_write()?;
     let mut values = transaction.open_table(VALUES)?;
     let mut runs = Vec::new();
@@ -34,6 +35,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             stored?.1.value().get(REVISION.len()..).unwrap_or_default(),
         )?);
     }
+
     for (number, mut run) in runs.into_iter().enumerate() {
         run.set_state(if number % 100 == 0 {
             State::Failed
@@ -60,12 +62,14 @@ fn main() -> Result<(), Box<dyn Error>> {
             ],
             ..runi_catalog::summarize(&run)
         };
+
         let path = [&run.workspace, &run.environment, &run.herd, &run.scenario]
             .map(String::as_str)
             .join("/");
         let delivered =
             json!({ "run": run.id, "time": SystemTime::now(), "rows": {}, "quarantined": 0 });
         values.remove(format!("queue/{}", run.id).as_str())?;
+
         let mut put = |key: String, value: Vec<u8>| {
             values
                 .insert(
@@ -80,6 +84,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             format!("delivered/{path}"),
             delivered.to_string().into_bytes(),
         )?;
+
         for _ in 0..count.parse()? {
             summary.id = uuid::Uuid::now_v7().to_string();
             put(
@@ -88,6 +93,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             )?;
         }
     }
+
     drop(values);
     Ok(transaction.commit()?)
 }

@@ -194,11 +194,13 @@ async fn attend(
         })
         .await?
         .into_inner();
+
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(&join_token.authority))
         .domain_name(SERVER_NAME);
     let endpoint = Endpoint::from_shared(format!("https://{address}"))?
         .tls_config(tls.identity(Identity::from_pem(joined.certificate, joined.key)))?;
+
     let capacity = Some(Resources {
         cpu_milli: 64_000,
         memory: 256 << 30,
@@ -214,6 +216,7 @@ async fn attend(
         .register(request)
         .await?
         .into_inner();
+
     tokio::spawn(async move {
         while let Ok(Some(order)) = orders.message().await {
             if let Some(order::Order::Start(_)) = order.order {
@@ -261,12 +264,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("{}", json!({ "per_second": per_second }));
         return Ok(());
     }
+
     let [kind, addresses, clients, seconds, credentials @ ..] = arguments.as_slice() else {
         println!(
             "usage: load runi-put|runi-read|etcd-put|etcd-read ADDRESS[,ADDRESS…] CLIENTS SECONDS [CREDENTIALS]"
         );
         return Ok(());
     };
+
     let (clients, seconds): (usize, u64) = (clients.parse()?, seconds.parse()?);
     let credentials = credentials
         .first()
@@ -274,6 +279,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .transpose()?
         .map(|file| serde_json::from_slice(&file))
         .transpose()?;
+
     let (all, mut running) = (Arc::new(Barrier::new(clients)), JoinSet::new());
     for number in 0..clients {
         let own = addresses
@@ -288,11 +294,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Arc::clone(&all),
         ));
     }
+
     let mut times = Vec::new();
     while let Some(ended) = running.join_next().await {
         times.extend(ended??);
     }
     times.sort_unstable();
+
     let last = times.len().saturating_sub(1);
     let at = |percent: usize| {
         times

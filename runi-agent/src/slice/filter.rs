@@ -72,6 +72,7 @@ pub(super) fn install() -> io::Result<()> {
         .and_then(|condition| SeccompRule::new(vec![condition]))
         .map_err(io::Error::other)?;
     rules.insert(c::SYS_clone, vec![without_namespaces]);
+
     let architecture = std::env::consts::ARCH
         .try_into()
         .map_err(io::Error::other)?;
@@ -80,6 +81,7 @@ pub(super) fn install() -> io::Result<()> {
     let missing = SeccompAction::Errno(c::ENOSYS as u32);
     let filter = SeccompFilter::new(rules, missing, SeccompAction::Allow, architecture)
         .map_err(io::Error::other)?;
+
     let program: BpfProgram = filter.try_into().map_err(io::Error::other)?;
     apply_filter(&program).map_err(io::Error::other)
 }

@@ -33,6 +33,7 @@ pub(super) fn enter(slice: &Slice) -> io::Result<()> {
     for group in &slice.groups {
         std::fs::write(group.join("cgroup.procs"), "0").map_err(failed("join a control group"))?;
     }
+
     let (user, group) = (geteuid().as_raw(), getegid().as_raw());
     let mut namespaces = UnshareFlags::NEWUSER
         | UnshareFlags::NEWNS
@@ -44,22 +45,26 @@ pub(super) fn enter(slice: &Slice) -> io::Result<()> {
         namespaces |= UnshareFlags::NEWNET;
     }
     unshare(namespaces).map_err(failed("create namespaces"))?;
+
     // The user stays the same, so that outputs belong to whoever runs the agent.
     std::fs::write("/proc/self/setgroups", "deny").map_err(failed("give up groups"))?;
     std::fs::write("/proc/self/uid_map", format!("{user} {user} 1"))
         .map_err(failed("keep the user"))?;
     std::fs::write("/proc/self/gid_map", format!("{group} {group} 1"))
         .map_err(failed("keep the group"))?;
+
     // Both processes have the secrets. Any earlier, the files above would belong to root.
     protect_memory().map_err(failed("protect the memory"))?;
     if let Some(child) = fork()? {
         wait(child);
     }
     set_parent_process_death_signal(Some(Signal::KILL)).map_err(failed("follow the agent"))?;
+
     let listeners = network::listen(&slice.hosts).map_err(failed("offer the listed hosts"))?;
     sethostname(slice.hostname.as_bytes()).map_err(failed("set the host name"))?;
     mounts::create(slice)?;
     std::env::set_current_dir(&slice.root).map_err(failed("open the data directory"))?;
+
     set_no_new_privs(true).map_err(failed("give up privileges"))?;
     restrict_files(slice).map_err(failed("restrict files"))?;
     let none = CapabilitySets {

@@ -63,6 +63,7 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
                 }),
         );
     }
+
     // Directories come before what is mounted in them.
     mounts.sort();
     // All are opened before the new root hides some of them.
@@ -70,6 +71,7 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
         .iter()
         .map(open)
         .collect::<io::Result<Vec<OwnedFd>>>()?;
+
     let root = slice.mount_point.as_path();
     temporary_directory(root, 16 << 20)?;
     let inside = |path: &Path| -> PathBuf { root.join(path.strip_prefix("/").unwrap_or(path)) };
@@ -79,9 +81,11 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
         fs::write(&path, content).map_err(failed("write", &path))?;
         fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
     }
+
     let temporary = inside(Path::new(TEMPORARY));
     fs::create_dir_all(&temporary)?;
     temporary_directory(&temporary, slice.temporary)?;
+
     for (mount, file) in mounts.iter().zip(opened) {
         let target = inside(&mount.target);
         if !target.exists() {
@@ -96,6 +100,7 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
                 File::create(&target).map_err(failed("create", &target))?;
             }
         }
+
         move_mount(
             &file,
             "",
@@ -112,6 +117,7 @@ pub(super) fn create(slice: &Slice) -> io::Result<()> {
         mount_remount(&target, MountFlags::BIND | SAFE | access, c"")
             .map_err(failed("protect", &mount.target))?;
     }
+
     fs::create_dir_all(inside(&slice.root))?;
     std::env::set_current_dir(root)?;
     pivot_root(".", ".").map_err(failed("change the root to", root))?;
@@ -130,6 +136,7 @@ fn open(mount: &Mount) -> io::Result<OwnedFd> {
         Mode::empty(),
     )
     .map_err(failed("open", &mount.base))?;
+
     let path = if mount.path.as_os_str().is_empty() {
         Path::new(".")
     } else {
@@ -144,6 +151,7 @@ fn open(mount: &Mount) -> io::Result<OwnedFd> {
         resolve,
     )
     .map_err(failed("open", &shown))?;
+
     let mut flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;

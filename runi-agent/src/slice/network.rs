@@ -48,6 +48,7 @@ fn configure(name: &str, address: Option<Ipv4Addr>) -> io::Result<()> {
     for (target, byte) in request.ifr_name.iter_mut().zip(name.as_bytes()) {
         *target = *byte as libc::c_char;
     }
+
     let action = if let Some(address) = address {
         let mut sa_data = [0; 14];
         // The port comes first.
@@ -65,6 +66,7 @@ fn configure(name: &str, address: Option<Ipv4Addr>) -> io::Result<()> {
         request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
         libc::SIOCSIFFLAGS
     };
+
     // SAFETY: The socket is open, and `request` is a complete `ifreq` that outlives the call.
     let result = unsafe { libc::ioctl(socket.as_raw_fd(), action as _, &raw const request) };
     if result == 0 {

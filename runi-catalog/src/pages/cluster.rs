@@ -66,6 +66,7 @@ pub fn nodes(site: &PageContext<'_>, status: &Status) -> String {
         };
         [text(&server.name), badge(state), text(&server.address)]
     };
+
     let agent = |agent: &Agent| {
         let state = match agent {
             Agent {
@@ -92,6 +93,7 @@ pub fn nodes(site: &PageContext<'_>, status: &Status) -> String {
             memory,
         ]
     };
+
     let content = html! {
         h2 { "Run scenarios" }
         (table("Agents", ["Node", "State", "Labels", "#Cores", "#Memory"], status.agents.iter().map(agent)))

@@ -51,11 +51,13 @@ pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> St
             "#Written",
         ]
     };
+
     let mut herds: BTreeMap<&String, Vec<&CostLine>> = BTreeMap::new();
     report
         .lines
         .iter()
         .for_each(|line| herds.entry(&line.herd).or_default().push(line));
+
     let mut largest: Vec<&CostLine> = report.lines.iter().collect();
     largest.sort_by(|one, other| {
         other
@@ -74,6 +76,7 @@ pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> St
             &[line],
         )
     });
+
     let budget = |budget: &Budget| {
         let is_reached = |limit: f64| limit > 0.0 && budget.spent >= limit;
         let state = html! {
@@ -96,6 +99,7 @@ pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> St
             limit(budget.stop),
         ]
     };
+
     let link = |to: &str, by_dataset: bool| {
         with_query(
             &PageName::Cost.file(),
@@ -108,6 +112,7 @@ pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> St
         .ok()
         .and_then(|first| first.pred_opt());
     let kind = if by_dataset { "Dataset" } else { "Scenario" };
+
     let content = html! {
         p {
             "From " (report.from) " to " (report.to) ". "

@@ -46,6 +46,7 @@ pub fn dataset(
         outcome,
     } = row;
     let (status, reason) = Health::of(dataset, outcome, site.now);
+
     let neighbors = |at: usize, is_upstream: bool| {
         let dataset = visible(site, catalog, at);
         dataset
@@ -79,6 +80,7 @@ pub fn dataset(
             link: PageName::Dataset(&dataset.id).file(),
         })
     };
+
     let content = html! {
         p.verdict.(status.names().0) {
             (badge(status.names())) " " (sentence(&reason))
@@ -204,6 +206,7 @@ fn column_table(dataset: &Dataset) -> Markup {
             @if let Some(unit) = field.and_then(|field| field.unit.as_ref()) { span.badge.empty { (unit) } " " }
             @if field.is_some_and(|field| field.deprecated.is_some()) { span.badge.stale { "deprecated" } }
         };
+
         let name = html! { a href=(column_link(dataset, at)) { (column.name) } };
         [
             name,
@@ -212,6 +215,7 @@ fn column_table(dataset: &Dataset) -> Markup {
             text(field.map_or("", |field| &field.description)),
         ]
     };
+
     table(
         "Columns",
         ["Column", "Type", "Notes", "Meaning"],
@@ -253,6 +257,7 @@ pub fn columns(site: &PageContext<'_>, catalog: &Catalog, dataset: &Dataset, at:
             link: column_link(dataset, at.1),
         })
     };
+
     let content = html! {
         p { "These are the columns from which the values come, and those into which they go. " a href=(PageName::Dataset(&dataset.id).file()) { "Back to the dataset" } }
         @for (number, column) in dataset.columns.iter().enumerate() {

@@ -30,6 +30,7 @@ fn described(record: &RunRecord, catalog: &Catalog, herd: &str) -> Run {
             verdict.title, verdict.observed
         )
     });
+
     let state = match record.status {
         RunStatus::Succeeded => State::Succeeded,
         RunStatus::Failed => State::Failed,
@@ -105,6 +106,7 @@ pub fn write_all<E>(
                 .map(move |scenario| (scenario, &dataset.herd))
         })
         .collect();
+
     let mut outputs: BTreeMap<&String, Vec<&Dataset>> = BTreeMap::new();
     for dataset in &catalog.datasets {
         dataset
@@ -112,6 +114,7 @@ pub fn write_all<E>(
             .iter()
             .for_each(|writer| outputs.entry(&writer.scenario).or_default().push(dataset));
     }
+
     let mut runs: BTreeMap<&str, Vec<RunSummary>> = BTreeMap::new();
     let mut outcomes: BTreeMap<&str, RunOutcomes> = BTreeMap::new();
     for record in records
@@ -127,6 +130,7 @@ pub fn write_all<E>(
         else {
             continue;
         };
+
         let (known, outcome) = (
             runs.entry(&record.slug).or_default(),
             outcomes.entry(&record.slug).or_default(),
@@ -143,6 +147,7 @@ pub fn write_all<E>(
                 .ok()
                 .and_then(|time| time.try_into().ok());
         }
+
         if known.len() < RUNS_OF_SCENARIO && known.iter().all(|run| run.id != record.run_id) {
             let run = described(record, catalog, herd);
             write(&file, &super::run(&site, &run, Some(catalog), &[]))?;
@@ -153,6 +158,7 @@ pub fn write_all<E>(
             known.push(summary);
         }
     }
+
     let unknown = RunOutcomes::default();
     let outcome = |dataset: &Dataset| {
         dataset
@@ -170,6 +176,7 @@ pub fn write_all<E>(
             outcome: outcome(dataset),
         })
         .collect();
+
     for (at, row) in rows.iter().enumerate() {
         let own = row
             .dataset
@@ -189,6 +196,7 @@ pub fn write_all<E>(
             &super::columns(&site, catalog, row.dataset, at),
         )?;
     }
+
     write(
         &PageName::Runs.file(),
         &super::runs(&site, &newest(runs.values().flatten(), RUNS), ""),

@@ -54,6 +54,7 @@ fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<LineageL
         nodes: vec![center],
         more: 0,
     }];
+
     for is_upstream in [true, false] {
         for _ in 0..DEPTH {
             // Neighbors stay in the order of their nodes, so that few lines cross.
@@ -65,6 +66,7 @@ fn layers<N: Copy + Ord>(center: N, neighbors: Neighbors<'_, N>) -> Vec<LineageL
             if nodes.is_empty() {
                 break;
             }
+
             let more = nodes.len().saturating_sub(DRAWN);
             nodes.truncate(DRAWN);
             layers.push(LineageLayer { nodes, more });
@@ -86,6 +88,7 @@ pub(super) fn around<N: Copy + Ord>(
     if upstream.is_empty() && downstream.is_empty() {
         return html! { p { "It is not made from anything else here, and nothing is made from it." } };
     }
+
     html! {
         (drawing(center, neighbors, label))
         div.neighbors { @for (title, nodes) in [("Made from", upstream), ("Used for", downstream)] { @if !nodes.is_empty() {
@@ -120,6 +123,7 @@ fn drawing<N: Copy + Ord>(
             (height - rows(layer) * STEP_Y) / 2 + row * STEP_Y + 4,
         )
     };
+
     let mut corners: BTreeMap<N, (usize, usize)> = BTreeMap::new();
     for (column, layer) in layers.iter().enumerate() {
         corners.extend(
@@ -130,6 +134,7 @@ fn drawing<N: Copy + Ord>(
                 .map(|(row, node)| (*node, corner(column, layer, row))),
         );
     }
+
     // Nodes that the viewer may not see have no neighbors, so each line is looked for from both of
     // its ends.
     let mut lines = BTreeSet::new();
@@ -150,6 +155,7 @@ fn drawing<N: Copy + Ord>(
         let middle = (from_x + to_x) / 2;
         format!("M{from_x} {from_y}C{middle} {from_y} {middle} {to_y} {to_x} {to_y}m-7 -4l7 4l-7 4")
     };
+
     // The lists say the same, so the drawing is hidden from screen readers and from the keyboard.
     html! { svg.lineage aria-hidden="true" width=(width) viewBox={ "0 0 " (width) " " (height) } {
         @for line in lines.into_iter().filter(|(from, to)| to.0 == from.0 + STEP_X) { path d=(path(line)) {} }

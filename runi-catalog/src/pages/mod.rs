@@ -72,6 +72,7 @@ impl<'a> PageName<'a> {
                     .bytes()
                     .all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
         };
+
         Some(match stem.split_once('-').unwrap_or((stem, "")) {
             ("index", "") => Self::Datasets,
             ("runs", "") => Self::Runs,

@@ -40,6 +40,7 @@ pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
             ],
             false => Default::default(),
         };
+
         [
             html! { a href=(PageName::Run(&run.id).file()) { (run.scenario) " " (run.interval) @if run.job().is_some() { " " (run.job().label()) } } small { (timestamp(run.time)) " · " (run.environment) } },
             html! { (state(run.state())) @if run.state() != State::Succeeded { small { (sentence(&run.reason)) } } },
@@ -49,6 +50,7 @@ pub(super) fn run_table(runs: &[RunSummary], sink: Option<&str>) -> Markup {
             took,
         ]
     };
+
     table(
         "Runs",
         ["Run", "State", "#Read", "#Quarantined", "#Written", "#Took"],
@@ -109,6 +111,7 @@ pub fn run(
     };
     let of_record =
         |fact: &dyn Fn(&RunRecord) -> String| text(record.as_ref().map(fact).unwrap_or_default());
+
     let content = html! {
         p.verdict.(class) { (state(run.state())) " " (sentence(&without_credentials(&run.reason))) }
         (facts([
@@ -185,6 +188,7 @@ fn recorded(
         .map(|(writer, dataset)| (writer.sink.as_str(), PageName::Dataset(&dataset.id).file()))
         .collect();
     let (rules, results) = (summary::broken_rules(record), summary::checks(record));
+
     html! {
         // The address of a webhook can be a secret.
         @for alert in record.alerts.iter().filter(|alert| alert.error.is_some()) {
@@ -267,6 +271,7 @@ pub fn quarantine(site: &PageContext<'_>, rows: &[DatasetRow<'_>]) -> String {
             );
         }
     }
+
     let mut found: Vec<_> = by_run.into_values().collect();
     found.sort_by_key(|(run, _)| Reverse(run.rows_quarantined));
     let content = html! {

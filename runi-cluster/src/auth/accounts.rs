@@ -59,6 +59,7 @@ impl Auth {
         let known = key.get(&self.barn)?;
         let (known, revision) =
             known.map_or((None, 0), |(known, revision)| (Some(known), revision));
+
         let account = match known {
             Some(known) if !known.provider.is_empty() => {
                 let message = format!(
@@ -78,6 +79,7 @@ impl Auth {
             },
             None => wanted,
         };
+
         let unchanged = Transaction::default().require(key, revision);
         let token = self
             .create_token(unchanged, name, &account, DAY * days, signing_key, by)
@@ -107,6 +109,7 @@ impl Auth {
             &stored,
             SystemTime::now() + valid,
         )?;
+
         let mut action = format!("created the token {} for the account `{name}`", stored.id);
         if account.is_admin {
             action.push_str(", an administrator");
@@ -114,6 +117,7 @@ impl Auth {
         if !account.groups.is_empty() {
             action.push_str(&format!(", in the groups {}", account.groups.join(", ")));
         }
+
         let is_stored = self
             .barn
             .commit(record(transaction, by, action)?)
@@ -189,6 +193,7 @@ impl Auth {
         let Some((account, _)) = key.get(&self.barn)? else {
             return Ok(None);
         };
+
         let mut removal =
             self.without_accounts(Transaction::default(), |known, _| known == name)?;
         if !account.provider.is_empty() && !forget {
@@ -206,6 +211,7 @@ impl Auth {
                 .await?;
             return Ok(Some(blocked.described(name)));
         }
+
         self.barn
             .commit(record(
                 removal,

@@ -149,6 +149,7 @@ impl Auth {
                 return error.into();
             }
         }
+
         Status::permission_denied(reason)
     }
 
@@ -162,6 +163,7 @@ impl Auth {
         let (total, newest) = self.barn.audited()?;
         let (mut last, mut records, mut damaged, mut number, mut after) =
             ([0; 32], VecDeque::new(), 0, 0, String::new());
+
         loop {
             let entries = AUDIT_LOG.rows_after(&self.barn, &after, PAGE)?;
             // Records that were added in the meantime are left to the next report.
@@ -172,6 +174,7 @@ impl Auth {
                 let Some((hash, text)) = entry.bytes.split_first_chunk::<32>() else {
                     continue;
                 };
+
                 number += 1;
                 if audit_hash(&last, text).as_bytes() != hash
                     || entry.id() != format!("{number:020}")
@@ -179,6 +182,7 @@ impl Auth {
                     damaged += 1;
                 }
                 last = *hash;
+
                 // Nobody knows in advance where the newest records of a herd are.
                 if herd.is_some() || period.is_some() || total.saturating_sub(number) < limit as u64
                 {
@@ -192,11 +196,13 @@ impl Auth {
                     }
                 }
             }
+
             match entries.last() {
                 Some(last) if entries.len() == PAGE => last.id().clone_into(&mut after),
                 _ => break,
             }
         }
+
         // The log was truncated.
         if number < total || last != newest {
             damaged += 1;

@@ -107,12 +107,14 @@ impl Auth {
                 .is_some_and(|keys| oidc::key(token, keys).is_some());
             since.elapsed() < if has_key { JWKS_TTL } else { JWKS_RETRY_DELAY }
         };
+
         let keys = match known.get(issuer).filter(is_known) {
             Some((_, keys)) => keys.clone(),
             None => {
                 // If the caller does not wait for the response, others must not ask again at once.
                 let old = known.get(issuer).and_then(|(_, keys)| keys.clone());
                 known.insert(issuer.to_owned(), (Instant::now(), old.clone()));
+
                 let asked = issuer.to_owned();
                 let response =
                     tokio::task::spawn_blocking(move || OidcEndpoints::of(&asked)?.keys()).await;
@@ -128,6 +130,7 @@ impl Auth {
                 keys
             }
         };
+
         keys.ok_or(IdTokenError::KeysUnavailable)
     }
 
@@ -150,6 +153,7 @@ impl Auth {
         let refused = |reason: IdTokenError| {
             Status::permission_denied(format!("the identity is not accepted: {reason}"))
         };
+
         let issuer = oidc::issuer(&request.id_token).map_err(refused)?;
         let stored = key(&issuer).row(&self.barn)?;
         let stored =
@@ -159,6 +163,7 @@ impl Auth {
             .confirm(&request.id_token, &provider)
             .await
             .map_err(refused)?;
+
         let account_key = ACCOUNTS.key(&name);
         let known = account_key.get(&self.barn)?;
         let (known, revision) =
@@ -173,6 +178,7 @@ impl Auth {
                 "an administrator has blocked the account `{name}`"
             )));
         }
+
         let account = AccountRecord {
             groups,
             is_admin: false,
@@ -183,6 +189,7 @@ impl Auth {
         let unchanged = Transaction::default()
             .require(key(&issuer), stored.revision)
             .require(&account_key, revision);
+
         let token = self
             .create_token(
                 unchanged,

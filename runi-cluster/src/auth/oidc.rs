@@ -119,6 +119,7 @@ impl OidcEndpoints {
                 found: endpoints.issuer,
             });
         }
+
         let own = [
             &endpoints.authorization_endpoint,
             &endpoints.token_endpoint,
@@ -134,6 +135,7 @@ impl OidcEndpoints {
                 endpoint: address.clone(),
             });
         }
+
         Ok(endpoints)
     }
 
@@ -238,6 +240,7 @@ pub(crate) fn confirm(
     if !ALGORITHMS.contains(&algorithm) {
         return Err(IdTokenError::Algorithm(algorithm));
     }
+
     let mut validation = Validation::new(algorithm);
     validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
     validation.set_issuer(&[&provider.issuer]);
@@ -245,11 +248,13 @@ pub(crate) fn confirm(
     validation.validate_nbf = true;
     let key = DecodingKey::from_jwk(key)?;
     let claims = decode::<Map<String, Value>>(token, &key, &validation)?.claims;
+
     let text = |name: &str| match claims.get(name) {
         Some(Value::String(text)) => text.clone(),
         Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
         _ => String::new(),
     };
+
     // Reject tokens that were issued to another client or cluster and replayed here.
     let is_for_several = claims["aud"]
         .as_array()
@@ -260,6 +265,7 @@ pub(crate) fn confirm(
     if claims.contains_key("nonce") && text("nonce") != audience {
         return Err(IdTokenError::OtherCluster);
     }
+
     // An old one could bring back groups that its owner has lost.
     let age = claims
         .get("iat")
@@ -268,6 +274,7 @@ pub(crate) fn confirm(
     if age.is_none_or(|age| age > MAX_AGE) {
         return Err(IdTokenError::TooOld);
     }
+
     for (claim, wanted) in &provider.require {
         let found = text(claim);
         let is_met = wanted
@@ -281,6 +288,7 @@ pub(crate) fn confirm(
             });
         }
     }
+
     let name_claim = or(
         &provider.name_claim,
         if provider.issuer == Identity::GITHUB {
@@ -296,6 +304,7 @@ pub(crate) fn confirm(
     if name.is_empty() {
         return Err(IdTokenError::MissingName(name_claim.to_owned()));
     }
+
     // Groups and the accounts of administrators have such names, too.
     if !name.contains(['@', '/', ':']) {
         let host = Url::parse(&provider.issuer)
@@ -306,6 +315,7 @@ pub(crate) fn confirm(
     if !is_name(&name) {
         return Err(IdTokenError::InvalidName);
     }
+
     let claimed = match claims.get(or(&provider.groups_claim, "groups")) {
         Some(Value::Array(groups)) => groups
             .iter()

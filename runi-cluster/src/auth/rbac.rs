@@ -74,6 +74,7 @@ pub(crate) fn decide(
     if let Some(scope) = &caller.scope {
         scope.check(permission, name)?;
     }
+
     // Otherwise, the scoped token of an administrator could create herds, or bring them back.
     if permission == Permission::ApplyHerd
         && caller.scope.is_some()
@@ -81,12 +82,14 @@ pub(crate) fn decide(
     {
         return Err(AccessDenied::HerdWithoutRoles(name.to_owned()));
     }
+
     if caller.has_all_roles {
         return Ok(format!("`{who}` is an administrator"));
     }
     let Some(herd) = herd else {
         return Err(AccessDenied::UndeclaredHerd(name.to_owned()));
     };
+
     let is_member = |member: &String| {
         let member = member.trim_start_matches('@');
         member == who || caller.groups.iter().any(|group| group == member)
@@ -104,6 +107,7 @@ pub(crate) fn decide(
             "`{who}` has the role `{role}` of the herd `{name}`, which can `{permission}`"
         ));
     }
+
     Err(AccessDenied::MissingRole {
         account: who.clone(),
         herd: name.to_owned(),
@@ -141,11 +145,13 @@ mod tests {
                 .iter()
                 .all(|one| decide(caller, *one, "finance", Some(&herd)).is_ok())
         };
+
         let (ada, bob, eve) = (
             caller("ada", "x"),
             caller("bob", "desk"),
             caller("eve", "owner"),
         );
+
         assert_eq!(
             ["read", "run", "approve", "secrets"].map(|word| may(&ada, word)),
             [true, true, true, false]

@@ -70,6 +70,7 @@ impl TokenSigner {
             ..
         } = run;
         let now = get_current_timestamp();
+
         let claims = RunClaims {
             iss: issuer,
             sub: format!(
@@ -84,6 +85,7 @@ impl TokenSigner {
             environment,
             scenario,
         };
+
         self.sign(&claims)
     }
 

@@ -217,6 +217,7 @@ impl SecretStore {
                     herd: run.herd.clone(),
                 });
             }
+
             let mut value = self.value(herd, name)?;
             if value.is_none() && *is_created {
                 // If the secret was created concurrently, that value wins.
@@ -231,6 +232,7 @@ impl SecretStore {
                     .await;
                 value = self.value(herd, name)?;
             }
+
             let Some(value) = value else {
                 return Err(SecretError::Missing {
                     reference: reference.clone(),
@@ -239,6 +241,7 @@ impl SecretStore {
             };
             values.insert(reference.clone(), Bytes::copy_from_slice(&value));
         }
+
         Ok(values)
     }
 }

@@ -131,6 +131,7 @@ impl Auth {
             jti: &stored.id,
             scope: stored.scope.as_ref(),
         })?;
+
         let key = TOKENS.key(&token_hash(&token));
         Ok((
             transaction
@@ -213,6 +214,7 @@ impl Auth {
     ) -> Result<api::NewToken, Status> {
         let (_, latest) = self.token(&caller.token)?.ok_or_else(invalid)?;
         let until = latest.min(SystemTime::now() + valid);
+
         let plain = StoredToken::new(&caller.name, signing_key);
         let stored = StoredToken {
             scope: Some(scope),
@@ -220,6 +222,7 @@ impl Auth {
             ..plain
         };
         let (transaction, token) = self.with_token(Transaction::default(), &stored, until)?;
+
         let description = stored.described(until);
         let herds = if description.herds.is_empty() {
             "all herds".to_owned()
@@ -234,6 +237,7 @@ impl Auth {
         self.barn
             .commit(record(transaction, &caller.name, action)?)
             .await?;
+
         Ok(api::NewToken {
             description: Some(description),
             token,
@@ -250,6 +254,7 @@ impl Auth {
                 "you have no valid token `{id}`; `runi cluster auth tokens` lists them"
             ))
         })?;
+
         // Prevent the last administrator from locking themselves out.
         if caller.is_admin
             && self
@@ -260,6 +265,7 @@ impl Auth {
                 "you use this token; get another one with `runi cluster auth add`, and revoke it with that",
             ));
         }
+
         let removal = Transaction::default().revoke(id);
         let action = format!("revoked the token {id} of the account `{}`", found.account);
         self.barn

@@ -185,6 +185,7 @@ mod tests {
             name: "key",
             version: 1,
         };
+
         let sealed = vault.seal(label, b"hunter2").unwrap();
         assert!(!sealed.windows(7).any(|part| part == b"hunter2"));
         assert_eq!(
@@ -194,6 +195,7 @@ mod tests {
                 .unwrap(),
             b"hunter2"
         );
+
         for other in [
             SecretLabel {
                 herd: "hr",
@@ -210,6 +212,7 @@ mod tests {
         ] {
             assert!(vault.open_sealed(other, &sealed).is_err(), "{other:?}");
         }
+
         let elsewhere = tempfile::tempdir().unwrap();
         assert!(
             Vault::open(elsewhere.path(), true)

@@ -29,6 +29,7 @@ pub(crate) fn budgets<'h>(
             },
         ))
     };
+
     herds
         .filter(|herd| herd.budget.warn.or(herd.budget.stop).is_some())
         .map(budget)

@@ -159,6 +159,7 @@ pub(crate) async fn keep_warm(cache: CatalogCache) {
             && !OVERRIDES.changed_since(barn, seen)
             && !UNCREDITED.changed_since(barn, seen)
     };
+
     let (mut seen, mut looked) = (None, Instant::now());
     loop {
         let revision = *barn.revisions().borrow();
@@ -177,6 +178,7 @@ pub(crate) async fn keep_warm(cache: CatalogCache) {
                 .slots
                 .retain(|_, (_, used)| *used + IDLE_TTL > looked);
         }
+
         seen = Some(revision);
         tokio::time::sleep(TICK).await;
     }
@@ -201,6 +203,7 @@ impl CatalogCache {
                 })
                 .await
             };
+
             match read.await {
                 Ok(catalog) => catalogs.built.push(catalog),
                 // One broken workspace must not hide the other catalogs.
@@ -214,6 +217,7 @@ impl CatalogCache {
                 }
             }
         }
+
         Ok(catalogs)
     }
 
@@ -294,6 +298,7 @@ impl CatalogCache {
             engine,
         ) = (key, self.artifacts.engine);
         let unreadable = |error: ArtifactError| Status::internal(error.to_string());
+
         let build = move || {
             let mut pipelines = artifact
                 .plan(&environment)
@@ -313,6 +318,7 @@ impl CatalogCache {
                 pipelines.retain(|pipeline| !gets_them(pipeline));
                 pipelines.extend(compiled.pipelines.into_iter().filter(gets_them));
             }
+
             let changed =
                 DeclaredState::with(&artifact, &environment, &pipelines).map_err(unreadable)?;
             let mut catalog = changed.map(|changed| changed.catalog).unwrap_or_default();
@@ -321,6 +327,7 @@ impl CatalogCache {
             }
             Ok(Arc::new(catalog))
         };
+
         blocking(build).await
     }
 }

@@ -140,6 +140,7 @@ fn shares(work: &WorkSummary, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, U
         };
         (output.place.as_str(), amounts)
     });
+
     let read = work.inputs.iter().map(|input| {
         (
             input.place.as_str(),
@@ -149,6 +150,7 @@ fn shares(work: &WorkSummary, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, U
             },
         )
     });
+
     let nameless = work.outputs.is_empty().then_some((
         "",
         UsageAmounts {
@@ -157,6 +159,7 @@ fn shares(work: &WorkSummary, cpu_seconds: f64, gb_seconds: f64) -> Vec<(&str, U
             ..UsageAmounts::default()
         },
     ));
+
     written
         .chain(read)
         .chain(nameless)
@@ -181,6 +184,7 @@ pub(crate) fn charge(
         USED.key(&format!("{day}/{scenario}")),
         spent_table(&day, &run.scenario.herd).key(&format!("{day}/{part}")),
     );
+
     let new = || {
         (
             DailyUsage {
@@ -196,6 +200,7 @@ pub(crate) fn charge(
     if !run.work.domain.is_empty() {
         used.domain.clone_from(&run.work.domain);
     }
+
     let cpu_seconds = attempt
         .slices
         .iter()
@@ -214,6 +219,7 @@ pub(crate) fn charge(
             .add(amounts);
         spent.add(amounts);
     }
+
     let transaction = transaction
         .require(&used_key, used_revision)
         .try_put(&used_key, &used)?;
@@ -313,6 +319,7 @@ mod tests {
             )
             .await
             .unwrap();
+
             let since = [("2026-01-02", 1.0), ("2026-01-03", 10.0)];
             let since = since
                 .map(|(day, cpu)| {
@@ -327,6 +334,7 @@ mod tests {
                     )
                 })
                 .into();
+
             assert_eq!(
                 spent(
                     &barn,

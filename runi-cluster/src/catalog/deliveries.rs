@@ -71,6 +71,7 @@ pub(crate) fn record_outputs(
     else {
         return Ok(transaction);
     };
+
     let key = WRITTEN.key(&scenario_path(
         &run.workspace,
         &run.environment,
@@ -78,6 +79,7 @@ pub(crate) fn record_outputs(
         &run.scenario,
     ));
     let (mut all, _) = key.get(barn)?.unwrap_or_default();
+
     all.retain(|(path, ..)| outputs.iter().all(|output| output.path != *path));
     all.extend(
         outputs
@@ -108,6 +110,7 @@ pub(crate) fn written_for(
         );
         entries.extend(WRITTEN.key(&path).row(barn)?);
     }
+
     entries.sort_by_key(|entry| entry.revision);
     Ok(entries
         .iter()
@@ -141,6 +144,7 @@ pub(crate) fn forget(
             .map(|output| (output.sink.clone(), output.place.clone()))
             .collect::<Vec<_>>()
     };
+
     for (name, before) in &known.scenarios {
         if wanted
             .scenarios
@@ -179,6 +183,7 @@ pub(crate) fn described(
             .unwrap_or_default(),
         ..api::Dataset::default()
     };
+
     if let Some(writer) = &dataset.writer {
         let stored = tracks::of_writer(catalog, dataset)
             .into_iter()
@@ -191,6 +196,7 @@ pub(crate) fn described(
         described.scenario.clone_from(&writer.scenario);
         described.last_success = last.map(|(last, _)| last.of_sink(&writer.sink));
     }
+
     Ok(described)
 }
 
@@ -203,6 +209,7 @@ pub(crate) fn outcomes<'c>(
     let (delivered, results) = (by_track(&delivered), by_track(&results));
     let mut outcomes =
         HashMap::with_capacity(catalogs.iter().map(|catalog| catalog.datasets.len()).sum());
+
     for catalog in catalogs {
         for dataset in catalog
             .datasets
@@ -227,6 +234,7 @@ pub(crate) fn outcomes<'c>(
             );
         }
     }
+
     Ok(outcomes)
 }
 

@@ -78,6 +78,7 @@ pub(crate) fn record_run(
     {
         transaction = transaction.remove(old.key);
     }
+
     // A job, or a run that was cancelled or that another one has replaced, says nothing about the
     // data.
     let is_result = matches!(run.state(), State::Succeeded | State::Failed)
@@ -85,6 +86,7 @@ pub(crate) fn record_run(
     if is_result && !run.job().is_some() && !is_idle(run, last)? {
         transaction = transaction.put(&result, &run);
     }
+
     Ok(transaction.put(&table.key(&run.id), &run))
 }
 
@@ -134,6 +136,7 @@ pub(crate) async fn record_examples(
     {
         return Ok(());
     }
+
     let (key, examples) = (
         examples_key(run),
         QuarantineSample {
@@ -149,10 +152,12 @@ pub(crate) async fn record_examples(
             [&key],
         );
     }
+
     // A lease has its run's id.
     if let Some(earlier) = key.row(barn)? {
         transaction = transaction.revoke(&earlier.decode()?.run);
     }
+
     if transaction.is_empty() {
         return Ok(());
     }
@@ -239,6 +244,7 @@ pub(crate) fn record_contracts(
             applied: now(),
             by: by.to_owned(),
         };
+
         let table = contracts_table(&dataset.id);
         let last = table
             .rows_before(barn, "", 1)?
@@ -259,6 +265,7 @@ pub(crate) fn record_contracts(
             );
         }
     }
+
     Ok(transaction)
 }
 
@@ -288,6 +295,7 @@ pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnEr
             }),
         );
     }
+
     let (mut unused, mut before) = (Vec::new(), String::new());
     // Only the newest run of each track is read.
     while let Some(newest) = HISTORY.rows_before(barn, &before, 1)?.pop() {
@@ -309,6 +317,7 @@ pub(crate) fn unused(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnEr
             unused.extend([RESULTS.key(track).into(), DELIVERED.key(track).into()]);
         }
     }
+
     Ok(unused)
 }
 
@@ -357,6 +366,7 @@ pub(crate) fn annotate(
         .get(at)
         .is_some_and(|known| known.name == name)
         .then(|| annotations.remove(at));
+
     let annotation = match text {
         None => {
             old.ok_or_else(|| Status::not_found(format!("the dataset has no annotation `{name}`")))?
@@ -377,6 +387,7 @@ pub(crate) fn annotate(
             new
         }
     };
+
     let key = ANNOTATIONS.key(dataset);
     Ok((
         Transaction::default()

@@ -146,6 +146,7 @@ fn add(
             tracks.push(path);
         }
     }
+
     if run.state() == State::Succeeded && !run.job().is_some() && !drift::is_outdated(barn, run)? {
         transaction = deliveries::deliver(transaction, &tracks, summary)?;
     }
@@ -165,6 +166,7 @@ impl CatalogCache {
             variables_of(barn, run)?,
             UNCREDITED.with_prefix(&format!("{path}/")),
         );
+
         // It must not overtake an earlier run, whose result would then count as the last one.
         if waiting.rows_after(barn, "", 1)?.is_empty() {
             if variables.is_empty() && !is_idle_after_move(barn, &path, &summary)? {
@@ -174,6 +176,7 @@ impl CatalogCache {
                 return add(barn, transaction, run, &summary, Some(&catalog));
             }
         }
+
         let (names, values) = variables.into_iter().unzip();
         let uncredited = UncreditedRun {
             run: run.clone(),
@@ -189,6 +192,7 @@ impl CatalogCache {
     pub(crate) async fn credit_waiting(&self) -> Result<(), BarnError> {
         let mut entries = UNCREDITED.rows(&self.barn)?;
         entries.sort_by_key(|entry| entry.revision);
+
         let mut held = BTreeSet::new();
         for entry in entries {
             let UncreditedRun {
@@ -200,6 +204,7 @@ impl CatalogCache {
             if held.contains(&path_of(&run)) {
                 continue;
             }
+
             let catalog = match self
                 .catalog_for(&run, names.into_iter().zip(values).collect())
                 .await
@@ -226,6 +231,7 @@ impl CatalogCache {
                     None
                 }
             };
+
             // If this is not committed, another call has done the same.
             let transaction = Transaction::default()
                 .require(&entry.key, entry.revision)

@@ -104,6 +104,7 @@ pub(crate) fn record_approved(
             (!demands.is_empty()).then(|| phrase(names.unwrap_or_default())),
         )
     };
+
     record_for(
         herds.into_iter().map(own).collect(),
         transaction,
@@ -176,6 +177,7 @@ impl Approvals {
         if required.is_empty() {
             return Ok(ApprovalStatus::Given(transaction, Vec::new()));
         }
+
         let id: String = blake3::hash(&to_json(&(&change, &herds))?)
             .to_hex()
             .chars()
@@ -185,6 +187,7 @@ impl Approvals {
             .into_iter()
             .map(|name| name.to_lowercase())
             .collect();
+
         let (proposal, revision) = match key(&id).get(&self.barn)? {
             Some((known, revision)) if authors.is_subset(&known.authors) => (known, revision),
             // Someone else has asked first, and did not know all authors.
@@ -219,6 +222,7 @@ impl Approvals {
                 (proposal, 0)
             }
         };
+
         let demands = self.demands(&proposal)?;
         let missing = demands
             .iter()
@@ -233,6 +237,7 @@ impl Approvals {
                 )
             })
             .collect();
+
         Ok(match missing.is_empty() {
             true => ApprovalStatus::Given(
                 transaction.require(key(&id), revision).remove(key(&id)),
@@ -250,6 +255,7 @@ impl Approvals {
         let about = |ProposalRecord { by, change, .. }: &ProposalRecord| {
             [by, &change.workspace, &change.environment, &change.subject].map(String::clone)
         };
+
         let mut transaction = Transaction::default()
             .require(key(&new.id), 0)
             .try_put(&key(&new.id), new)?;
@@ -260,6 +266,7 @@ impl Approvals {
         {
             transaction = transaction.remove(key(&earlier.id));
         }
+
         let transaction = transaction.grant(
             &uuid::Uuid::new_v4().to_string(),
             new.created + PROPOSAL_TTL,
@@ -301,6 +308,7 @@ impl Approvals {
                 approved_by,
             });
         }
+
         Ok(demands)
     }
 
@@ -326,6 +334,7 @@ impl Approvals {
         {
             return Ok(None);
         }
+
         let mut changes = Vec::new();
         for (herd, text) in effects {
             if self
@@ -336,6 +345,7 @@ impl Approvals {
                 changes.push(api::ProposedChange { herd, text });
             }
         }
+
         let mut demands = self.demands(proposal)?;
         demands.retain(|demand| changes.iter().any(|change| change.herd == demand.herd));
         let (id, by, created) = (
@@ -375,11 +385,13 @@ impl Approvals {
                 "no change `{id}` waits for approvals; `runi cluster approve` lists those that do"
             ))
         };
+
         loop {
             let (mut proposal, revision) = key(id).get(&self.barn)?.ok_or_else(missing)?;
             let shown = self
                 .visible_proposal(&proposal, caller)?
                 .ok_or_else(missing)?;
+
             // A herd reads only the approvals that count for it.
             let (mut readers, mut reason) = (
                 AuditReaders::new(),
@@ -397,6 +409,7 @@ impl Approvals {
                     Err(why) => reason = why.to_string(),
                 }
             }
+
             let is_own = !undo && proposal.authors.contains(&caller.name.to_lowercase());
             if is_own || readers.is_empty() {
                 if is_own {
@@ -420,6 +433,7 @@ impl Approvals {
                     )
                     .await);
             }
+
             let before = proposal.approvers.len();
             match undo {
                 true => proposal
@@ -434,6 +448,7 @@ impl Approvals {
             if proposal.approvers.len() == before {
                 return Ok(shown);
             }
+
             let transaction = Transaction::default()
                 .require(key(id), revision)
                 .try_put(&key(id), &proposal)?;

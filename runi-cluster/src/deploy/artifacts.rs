@@ -143,6 +143,7 @@ impl ArtifactStore {
         }));
         let (artifact, directory, verification) =
             blocking(move || open(&archive, &trust(settings.keys, settings.policy))).await?;
+
         let described = api::Artifact {
             digest: artifact.digest().to_string(),
             workspace: artifact.name().to_owned(),
@@ -154,6 +155,7 @@ impl ArtifactStore {
             .into_iter()
             .map(|check| (check.name.to_owned(), format!("{:.500}", check.detail)))
             .collect();
+
         // Every plan uploads the artifact again. It was already checked the first time.
         if let Some(stored) = self.find(&described.digest)? {
             // The evidence shows these checks, and an account could have claimed anything in them.
@@ -167,6 +169,7 @@ impl ArtifactStore {
             }
             return Ok(described);
         }
+
         let changed = if artifact.has_uncommitted_files() {
             " with uncommitted files"
         } else {
@@ -176,6 +179,7 @@ impl ArtifactStore {
             .revision()
             .map(|revision| format!("{revision:.64}{changed}"))
             .unwrap_or_default();
+
         let (own_key, accepted_by, engine) = (self.own_key()?, by.to_owned(), self.engine);
         let accept = move || {
             let _directory = directory;
@@ -192,11 +196,13 @@ impl ArtifactStore {
             artifact.pack().map_err(reject)
         };
         let archive = blocking(accept).await?;
+
         if self.recent_parts(by)? + archive.len() / PART > MAX_PARTS {
             return Err(Status::resource_exhausted(
                 "this account has uploaded 1 GB since yesterday, which is the limit",
             ));
         }
+
         let blob = blake3::hash(&archive).to_hex().to_string();
         let mut parts = 0;
         for part in archive.chunks(PART) {
@@ -208,6 +214,7 @@ impl ArtifactStore {
                 .await?;
             parts += 1;
         }
+
         let stored = StoredArtifact {
             blob,
             parts,

@@ -189,6 +189,7 @@ impl DeclaredState {
         if !manifest.environments.contains_key(environment) {
             return Ok(None);
         }
+
         // An artifact also has the data of tests, which can have any name.
         let scope = Scope::of(&manifest);
         let read = files
@@ -196,6 +197,7 @@ impl DeclaredState {
             .filter(|path| scope.role(path) == Some(Role::Herd))
             .filter_map(|path| herd::read(path, &text(path)).herd);
         let herds = read.map(|herd| (herd.name.clone(), herd)).collect();
+
         let graph = Graph::new(
             pipelines
                 .iter()
@@ -224,6 +226,7 @@ impl DeclaredState {
             };
             (pipeline.slug.clone(), deployed)
         });
+
         let deployment = Deployment {
             version: DocumentVersion,
             artifact: artifact.digest().to_string(),
@@ -241,6 +244,7 @@ impl DeclaredState {
             deployment.outputs.as_deref(),
             pipelines,
         );
+
         let obstacle = pipelines.iter().find_map(|pipeline| {
             let plugin = pipeline.plugins().find(|plugin| matches!(plugin.program, runi_model::ir::Program::Command(_)))?;
             let why = "is a program, and a cluster does not start programs; build it as a WebAssembly component";
@@ -357,6 +361,7 @@ impl Deployment {
             scenario: scenario.to_owned(),
             herd: herd.to_owned(),
         };
+
         let mut actions: Vec<Action> = self
             .scenarios
             .iter()
@@ -373,12 +378,14 @@ impl Deployment {
                 Some(action(kind, name, &deployed.herd))
             })
             .collect();
+
         let unchanged = u32::try_from(self.scenarios.len() - actions.len()).unwrap_or(u32::MAX);
         let removed = before
             .iter()
             .flat_map(|before| &before.scenarios)
             .filter(|(name, _)| !self.scenarios.contains_key(*name));
         actions.extend(removed.map(|(name, deployed)| action(Kind::Remove, name, &deployed.herd)));
+
         Plan {
             artifact: self.artifact.clone(),
             workspace: self.workspace.clone(),
@@ -403,6 +410,7 @@ fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet
                 .map(move |sink| (&pipeline.slug, sink))
         })
         .collect();
+
     let follows = |pipeline: &Pipeline| {
         pipeline
             .schedule
@@ -425,6 +433,7 @@ fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet
         )
     });
     let graph = Graph::new(readers.chain(writers));
+
     let mut followed: BTreeMap<usize, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for at in 0..pipelines.len() {
         for (writer, sink) in graph
@@ -447,6 +456,7 @@ fn followed(pipelines: &[Pipeline]) -> BTreeMap<usize, BTreeMap<String, BTreeSet
 pub(crate) fn set_limits(run: &mut Run, deployed: &DeployedScenario, herd: Option<&Herd>) {
     let quotas = herd.map(|herd| herd.quotas.clone()).unwrap_or_default();
     let slices = deployed.slices();
+
     // The compiler has checked the quotas, but another environment may have lowered them since.
     let equal =
         |quota: Option<u64>| vec![quota.unwrap_or(u64::MAX) / slices.len() as u64; slices.len()];
@@ -458,6 +468,7 @@ pub(crate) fn set_limits(run: &mut Run, deployed: &DeployedScenario, herd: Optio
         .io_bytes
         .unwrap_or_default()
         .div_ceil(slices.len() as u64);
+
     let mut parts = cpu
         .into_iter()
         .zip(memory)
@@ -475,6 +486,7 @@ pub(crate) fn set_limits(run: &mut Run, deployed: &DeployedScenario, herd: Optio
             limits: Some(limits),
         })
         .collect();
+
     run.limits = parts
         .chain(run.steps.iter().filter_map(|step| step.limits))
         .reduce(|sum, more| Resources {
@@ -523,12 +535,14 @@ fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTree
     let Some(environment) = manifest.environments.get(environment) else {
         return BTreeMap::new();
     };
+
     let keys = pipeline.secrets().map(|reference| {
         (
             reference.clone(),
             environment.secret(reference) == Some(SecretSource::Generate),
         )
     });
+
     let passwords = pipeline
         .locations()
         .filter_map(|location| environment.connections.get(location.format.connection()?));
@@ -537,12 +551,14 @@ fn secrets(pipeline: &Pipeline, manifest: &Manifest, environment: &str) -> BTree
         .locations()
         .filter_map(|location| location.plugin_connector())
         .flat_map(|connector| connector.secrets.values());
+
     let has_bucket = pipeline
         .locations()
         .map(|location| &location.path)
         .chain(&environment.outputs)
         .any(|path| is_bucket(path));
     let store_secrets = environment.store_secrets().filter(|_| has_bucket);
+
     // Passwords are never generated.
     keys.chain(
         passwords
@@ -653,6 +669,7 @@ mod tests {
             ("sum", "1", &["clean"]),
             ("top", "1", &["sum"]),
         ]);
+
         let plan = after.plan(Some(&before), 7, &BTreeSet::new());
         let actions: Vec<(Kind, &str)> = plan
             .actions
@@ -671,6 +688,7 @@ mod tests {
         );
         assert_eq!((plan.revision, plan.unchanged), (7, 1));
         assert_eq!(after.plan(Some(&after), 8, &BTreeSet::new()).actions, []);
+
         let healed = after.plan(Some(&after), 8, &BTreeSet::from(["sum".to_owned()]));
         assert_eq!(
             healed.actions.iter().map(Action::kind).collect::<Vec<_>>(),

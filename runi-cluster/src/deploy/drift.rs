@@ -87,6 +87,7 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
         environment,
         ..
     } = deployment;
+
     let table = UNPROVEN.with_prefix(&scenario_id(workspace, environment, ""));
     let mut drifted = BTreeSet::new();
     let unproven = table.rows(barn)?;
@@ -95,6 +96,7 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
     } else {
         active_runs(barn)?
     };
+
     let waiting = queue
         .iter()
         .map(|(run, _)| run)
@@ -104,6 +106,7 @@ pub(crate) fn drifted(barn: &Barn, deployment: &Deployment) -> Result<BTreeSet<S
         .filter(|run| !has_ended(run) && run.due.is_none() && !run.job().is_some())
         .map(|run| run.scenario.as_str())
         .collect();
+
     for entry in unproven {
         let scenario = entry.id().to_owned();
         let is_paused = stream_paused_by(barn, workspace, environment, &scenario)?.is_some();
@@ -148,6 +151,7 @@ pub(crate) fn undeclared_herds(
             undeclared.insert(stored.herd.name, entry.revision);
         }
     }
+
     if !undeclared.is_empty() {
         for other in DEPLOYMENTS.values(barn)? {
             if other.workspace == wanted.workspace && other.environment != wanted.environment {
@@ -160,6 +164,7 @@ pub(crate) fn undeclared_herds(
             }
         }
     }
+
     Ok(undeclared)
 }
 

@@ -255,6 +255,7 @@ impl<'a> GitRemote<'a> {
         let is_known = since.len() == 40
             && since.bytes().all(|byte| byte.is_ascii_hexdigit())
             && self.contains(head, since).await;
+
         let log = async |options: &[&str]| {
             self.git(
                 &[
@@ -266,6 +267,7 @@ impl<'a> GitRemote<'a> {
             )
             .await
         };
+
         // A merge counts if it has lines that none of its parents has. If these are too many to
         // read, each merge counts.
         let listed = match log(&[
@@ -289,6 +291,7 @@ impl<'a> GitRemote<'a> {
             }
             Err(_) => log(&["--format=%ae"]).await?,
         };
+
         // The newest ones come first.
         let mut seen = BTreeSet::new();
         let names = listed
@@ -309,6 +312,7 @@ impl<'a> GitRemote<'a> {
                 .iter()
                 .filter_map(|name| Some((name, std::env::var_os(name)?))),
         );
+
         // Without a home of its own, curl would read `.netrc` of the user.
         command
             .env("HOME", self.directory)
@@ -323,6 +327,7 @@ impl<'a> GitRemote<'a> {
             ("GIT_NO_REPLACE_OBJECTS", "1"),
             ("GIT_ALLOC_LIMIT", "256m"),
         ]);
+
         // Pass credentials in the environment, because arguments are visible to all local users.
         let header = self.credentials.as_ref().map(|[_, encoded]| {
             Zeroizing::new(format!("Authorization: Basic {}", encoded.as_str()))
@@ -342,6 +347,7 @@ impl<'a> GitRemote<'a> {
                 .env(format!("GIT_CONFIG_KEY_{number}"), key)
                 .env(format!("GIT_CONFIG_VALUE_{number}"), value);
         }
+
         #[cfg(unix)]
         command.process_group(0);
         command
@@ -376,6 +382,7 @@ impl<'a> GitRemote<'a> {
                 .or_else(|| line.strip_prefix("error: "))
         });
         let mut reason = line.unwrap_or("git has failed").to_owned();
+
         if reason.contains("could not read Username") {
             return if self.repository.secret.is_empty() {
                 GitError::CredentialsRequired
@@ -383,6 +390,7 @@ impl<'a> GitRemote<'a> {
                 GitError::CredentialsRejected
             };
         }
+
         // The remote may echo the credentials.
         for secret in self
             .credentials

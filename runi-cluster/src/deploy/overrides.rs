@@ -107,6 +107,7 @@ pub(crate) fn prepare(
             })
             .collect();
     }
+
     match with_limits(deployed, &run.scenario, &run.overrides) {
         Ok(Some(limited)) => set_limits(run, &limited, herd),
         _ => set_limits(run, deployed, herd),
@@ -159,6 +160,7 @@ pub(crate) fn with_limits(
                 });
             }
         };
+
         let amount = parsed.filter(|amount| (least..=MAX_LIMIT).contains(amount));
         *limit = Some(amount.ok_or_else(|| LimitError::InvalidValue {
             name: name.clone(),
@@ -166,6 +168,7 @@ pub(crate) fn with_limits(
             expected: wanted,
         })?);
     }
+
     Ok(limited)
 }
 
@@ -180,6 +183,7 @@ pub(crate) fn check_limits(
     else {
         return Ok(());
     };
+
     let (slices, quotas) = (
         limited.slices(),
         herd.map(|herd| herd.quotas.clone()).unwrap_or_default(),
@@ -195,6 +199,7 @@ pub(crate) fn check_limits(
         ),
         _ => return Ok(()),
     };
+
     let next = "`[quotas]` in its file can change this";
     Err(Status::failed_precondition(format!(
         "`{scenario}` would need more than the {quota} of the herd `{}`; {next}",
@@ -267,6 +272,7 @@ impl ArtifactStore {
         if variables.is_empty() {
             return Ok(deployment.clone());
         }
+
         let (artifact, _directory) = self.open(&deployment.artifact).await?;
         let (environment, engine) = (deployment.environment.clone(), self.engine);
         let compile = move || {
@@ -279,6 +285,7 @@ impl ArtifactStore {
             .await?
             .ok_or_else(|| Status::internal("the artifact has lost its environment"))?
             .deployment;
+
         // The cluster has checked the secrets, and starts and orders the runs, as the artifact
         // declares them.
         let is_like = |(name, deployed): (&String, &DeployedScenario)| {
@@ -306,12 +313,14 @@ impl ArtifactStore {
         let Some(known) = known else {
             return Ok(revision);
         };
+
         let reject = |reason: &str| {
             let next = "`runi cluster config list` shows the overrides, and `runi cluster config unset` ends one";
             Status::failed_precondition(format!(
                 "an override does not fit this version: {reason}; {next}"
             ))
         };
+
         for together in combinations(&overrides) {
             let after = self
                 .with_variables(wanted, &together)
@@ -321,6 +330,7 @@ impl ArtifactStore {
                 .with_variables(known, &together)
                 .await
                 .map_err(|error| reject(error.message()))?;
+
             // Such a change would need neither a permission nor an approval.
             let is_hidden = |(name, deployed): (&String, &DeployedScenario)| {
                 known.scenarios.get(name) == Some(deployed)

@@ -43,11 +43,13 @@ impl NodeRegistry {
                 "copied the state of the cluster, with all secrets",
             )?)
             .await?;
+
         // Reserve the id before the snapshot is taken.
         let next_raft_id = self.next_raft_id().await?;
         let directory = tempfile::tempdir()?;
         let path = directory.path().join("state");
         self.barn.copy_to(path.clone()).await?;
+
         let header = BackupHeader {
             version: DocumentVersion,
             authority: self.authority.certificate.clone(),
@@ -57,6 +59,7 @@ impl NodeRegistry {
         };
         let mut first = serde_json::to_vec(&header).map_err(io::Error::other)?;
         first.push(b'\n');
+
         let parts = store::parts(File::open(&path)?).map(move |part| {
             // The directory exists until the last part is read.
             let _ = &directory;
@@ -86,6 +89,7 @@ fn prepare(file: &Path, directory: &Path, name: &str) -> io::Result<()> {
             directory.display()
         )));
     }
+
     let mut reader = BufReader::with_capacity(
         1 << 20,
         File::open(file)
@@ -97,6 +101,7 @@ fn prepare(file: &Path, directory: &Path, name: &str) -> io::Result<()> {
     let header: BackupHeader = serde_json::from_slice(&line).map_err(|_| {
         io::Error::other(format!("`{}` is not a backup of a cluster", file.display()))
     })?;
+
     // The old servers are gone. Their agents are nodes of the new cluster as soon as they join
     // again.
     let is_kept = |key: &str, value: &[u8]| {
@@ -104,6 +109,7 @@ fn prepare(file: &Path, directory: &Path, name: &str) -> io::Result<()> {
             || serde_json::from_slice::<NodeRecord>(value).is_ok_and(|node| node.raft_id.is_none())
     };
     store::restore(&mut reader, &store_directory(directory)?, is_kept)?;
+
     CertificateAuthority {
         certificate: header.authority,
         key: header.authority_key,

@@ -89,6 +89,7 @@ async fn ask(
             Some(address) => call(identity, address).await,
             None => Err(Status::unavailable("this node knows no servers")),
         };
+
         match response {
             Ok(0) => return Ok(()),
             Ok(runs) => {
@@ -108,6 +109,7 @@ async fn ask(
             }
             Err(_) => failures += 1,
         }
+
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

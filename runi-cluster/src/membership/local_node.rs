@@ -107,6 +107,7 @@ pub(crate) async fn request_join(
         .iter()
         .filter(|address| Some(address.as_str()) != own)
         .collect();
+
     for (tried, address) in others
         .iter()
         .cycle()
@@ -120,6 +121,7 @@ pub(crate) async fn request_join(
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
+
         let channel = secure_channel(address, &join_token.authority).map_err(io::Error::other)?;
         let mut client = NodesClient::new(channel);
         let is_final =
@@ -141,6 +143,7 @@ pub(crate) async fn request_join(
             break;
         }
     }
+
     Err(NodeError::JoinFailed(reason))
 }
 
@@ -168,6 +171,7 @@ fn accept(
         server,
         serial,
     } = response;
+
     crate::membership::leave::reset_after_leaving(directory)?;
     let write =
         |file: &str, bytes: &[u8]| create_private_file(directory, &directory.join(file), bytes);
@@ -192,6 +196,7 @@ fn accept(
             store_certificate(directory, &Certificate { certificate, key })?;
         }
     }
+
     let raft_id = server.map(|server| server.id);
     let node = LocalNode {
         version: DocumentVersion,
@@ -203,6 +208,7 @@ fn accept(
         has_started: false,
     };
     node.write(directory)?;
+
     // What is left is harmless.
     let _ = std::fs::remove_file(directory.join(ATTEMPT_FILE));
     Ok(node)

@@ -293,6 +293,7 @@ impl NodeRegistry {
         let key = NODES.key(&name);
         let (node, revision) = self.known_node(name)?;
         let node = NodeRecord { is_drained, ..node };
+
         let action = format!(
             "{} `{name}`",
             if is_drained {
@@ -308,6 +309,7 @@ impl NodeRegistry {
             by,
             action,
         )?;
+
         match self.barn.commit(change).await?.committed {
             true => Ok(()),
             false => Err(Status::aborted(format!(
@@ -397,11 +399,13 @@ fn check_join_request(request: &JoinRequest, join_token: &JoinTokenRecord) -> Re
             "the token is for {made}; use `runi {command} --join` or `{join}`"
         )));
     }
+
     if slug(&request.name) != request.name || request.name.is_empty() {
         return Err(Status::invalid_argument(
             "the name of a node has small letters, digits and `-`",
         ));
     }
+
     if let Some(name) = join_token
         .only_for
         .as_ref()

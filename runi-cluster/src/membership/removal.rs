@@ -32,6 +32,7 @@ impl NodeRegistry {
                 "this is the only server, so the state of the cluster would be lost",
             ));
         }
+
         let start = Instant::now();
         // A membership change that loses the quorum cannot be undone.
         while !self.barn.has_quorum_without(id).await? {

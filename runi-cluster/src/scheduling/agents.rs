@@ -183,6 +183,7 @@ impl AgentPool {
             taints: agent.offer.taints.clone(),
             drained: drained.contains(name),
         };
+
         let connected = lock(&self.connected);
         let missing = used.keys().filter(|name| !connected.contains_key(*name));
         let missing = missing.map(|name| Agent {

@@ -26,6 +26,7 @@ impl RunManager {
         {
             return Ok(());
         }
+
         let deployment = deployment_key(&run.workspace, &run.environment).get(&self.barn)?;
         let deployed =
             deployment.and_then(|(mut deployment, _)| deployment.scenarios.remove(&run.scenario));
@@ -38,11 +39,13 @@ impl RunManager {
         else {
             return Ok(());
         };
+
         // Apply the herd's network policy, to prevent server-side request forgery.
         let network = find_herd(&self.barn, &run.herd)?
             .map(|stored| stored.herd.isolation.network)
             .unwrap_or_default();
         addresses.retain(|address| allows(&network, address));
+
         let (at, messages) = (
             run.ended.unwrap_or_default().to_string(),
             std::slice::from_ref(&run.reason),
@@ -59,6 +62,7 @@ impl RunManager {
             serde_json::to_string(&alert).unwrap_or_default(),
             run.id.clone(),
         );
+
         tokio::task::spawn_blocking(move || {
             for address in addresses {
                 if let Err(error) = runi_http::post_webhook(&address, &body) {

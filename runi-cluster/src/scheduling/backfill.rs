@@ -121,14 +121,17 @@ impl Backfill {
         if wanted.iter().all(|(interval, ..)| interval.is_none()) {
             return Err(BackfillError::NoIntervals);
         }
+
         wanted.sort_by_key(|(interval, ..)| {
             interval.map_or(i64::MAX, |interval| interval.next().start())
         });
         let wanted: Vec<_> = wanted.into_iter().zip(ids).collect();
+
         let mut by_scenario: BTreeMap<&String, Vec<(Option<Interval>, &String)>> = BTreeMap::new();
         for ((interval, name, _), id) in &wanted {
             by_scenario.entry(name).or_default().push((*interval, id));
         }
+
         let runs = wanted.iter().map(|((interval, name, deployed), id)| {
             let writers = deployed
                 .after

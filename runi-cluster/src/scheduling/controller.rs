@@ -50,14 +50,17 @@ pub(crate) async fn run(controller: Controller) {
     let mut known = controller.barn.servers().addresses;
     let (mut seen, mut is_due, mut tidied) = (0, true, Instant::now());
     let (mut leads_since, mut deployments) = (None, DeploymentCache::default());
+
     // Unlike a sleep, an interval is not reset by unrelated changes.
     let mut rounds = tokio::time::interval(ROUND_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         // Most changes are about other things, such as logs.
         let revision = *revisions.borrow_and_update();
         is_due |= QUEUE.changed_since(&controller.barn, seen);
         seen = revision;
+
         if controller.barn.is_leader() {
             let leads_since = *leads_since.get_or_insert_with(|| {
                 controller
@@ -65,6 +68,7 @@ pub(crate) async fn run(controller: Controller) {
                     .note(&controller.name, "this server leads the cluster now");
                 Instant::now()
             });
+
             let servers = controller.barn.servers().addresses;
             if servers != known {
                 known = servers;
@@ -73,6 +77,7 @@ pub(crate) async fn run(controller: Controller) {
                 });
                 controller.agents.send_to_all(&Order { order: Some(order) });
             }
+
             if is_due
                 && let Err(error) = controller
                     .rounds
@@ -86,6 +91,7 @@ pub(crate) async fn run(controller: Controller) {
                 tracing::warn!(%error, "cannot start runs");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
+
             if tidied.elapsed() > GC_INTERVAL {
                 tidied = Instant::now();
                 if let Err(error) = collect_garbage(&controller.barn).await {
@@ -96,6 +102,7 @@ pub(crate) async fn run(controller: Controller) {
             leads_since = None;
             controller.agents.disconnect_all();
         }
+
         is_due = tokio::select! {
             _ = revisions.changed() => false,
             () = controller.agents.changed.notified() => true,

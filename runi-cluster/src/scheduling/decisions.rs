@@ -58,6 +58,7 @@ impl RoundRecorder {
         if self.requests.is_empty() {
             return Ok(());
         }
+
         let encoded = to_json(&nodes)?;
         let fleet = blake3::hash(&encoded).to_hex().to_string();
         if encoded.len() > MAX_FLEET {
@@ -67,6 +68,7 @@ impl RoundRecorder {
             );
             return Ok(());
         }
+
         let mut transaction = Transaction::default();
         if FLEETS.key(&fleet).row(barn)?.is_none() {
             transaction = transaction.try_put(&FLEETS.key(&fleet), &nodes.to_vec())?;
@@ -100,6 +102,7 @@ pub(crate) fn replay(barn: &Barn, round: &str, run: &str) -> Result<Option<Decis
     let Some((nodes, _)) = FLEETS.get(barn, &fleet)? else {
         return Ok(None);
     };
+
     for request in &requests {
         if request.run == run {
             let verdict = |(node, verdict): (&AgentNode, String)| Verdict {
@@ -119,6 +122,7 @@ pub(crate) fn replay(barn: &Barn, round: &str, run: &str) -> Result<Option<Decis
         }
         let _ = load.place(request, &nodes);
     }
+
     Ok(None)
 }
 
@@ -184,6 +188,7 @@ mod tests {
             assert_eq!(outcomes.iter().collect::<BTreeSet<_>>().len(), 4 + 1);
             let (same_agents, _) = decide(&barn, 4).await;
             decide(&barn, 3).await;
+
             // Two rounds, and the agents of one.
             let unused = unused(&barn, &BTreeSet::from([kept.clone()])).unwrap();
             assert_eq!(unused.len(), 3);
@@ -196,6 +201,7 @@ mod tests {
             )
             .await
             .unwrap();
+
             let repeated: Vec<String> = (0..30)
                 .map(|run| {
                     replay(&barn, &kept, &run.to_string())

@@ -44,6 +44,7 @@ pub(crate) async fn dispatch(
         doubts,
         written,
     } = assignment;
+
     let secrets = match controller.secrets.resolve_for_run(&run, &secrets).await {
         Ok(secrets) => secrets,
         Err(SecretError::Store(error)) => return Err(error),
@@ -53,6 +54,7 @@ pub(crate) async fn dispatch(
             return Ok(());
         }
     };
+
     let (agent, job) = (run.agent.clone(), controller.runs.job_request(&run)?);
     let node = NODES.key(&agent);
     let Some((
@@ -64,6 +66,7 @@ pub(crate) async fn dispatch(
     else {
         return Ok(());
     };
+
     // Record who receives the secrets before they are sent.
     for reference in secrets.keys() {
         add_event(&mut run, format!("`{agent}` gets `{reference}`"));
@@ -71,6 +74,7 @@ pub(crate) async fn dispatch(
     for one in run.overrides.clone() {
         add_event(&mut run, format!("gets {one}, which `{}` has set", one.by));
     }
+
     let place = runs_on(&agent, run.executors.iter().map(|executor| &executor.agent));
     change(&mut run, State::Running, place);
     decided_in(&mut run, &round);
@@ -80,6 +84,7 @@ pub(crate) async fn dispatch(
             .require(node, node_revision),
         &run,
     );
+
     if !secrets.is_empty() {
         let names: Vec<String> = secrets
             .keys()
@@ -93,6 +98,7 @@ pub(crate) async fn dispatch(
         );
         transaction = record_for(only(&run.herd), transaction, &agent, action)?;
     }
+
     let directories = controller.runs.used_directories(&run)?;
     if !controller
         .runs
@@ -105,6 +111,7 @@ pub(crate) async fn dispatch(
     {
         return Ok(());
     }
+
     let key = controller.vault.file_key(&run.herd).to_vec().into();
     let (network, hosts) = match network {
         Network::Nothing => (false, Vec::new()),
@@ -129,6 +136,7 @@ pub(crate) async fn dispatch(
         doubts,
         written,
     };
+
     if !controller.agents.send(
         &agent,
         Order {
@@ -143,6 +151,7 @@ pub(crate) async fn dispatch(
         controller.runs.save(&run, revision).await?;
         return Ok(());
     }
+
     // Someone may have cancelled it before the agent knew it.
     if RUNS
         .get(&controller.barn, &run.id)?

@@ -23,6 +23,7 @@ pub(crate) fn fit(
 ) -> Result<bool, BarnError> {
     let (mut overrides, _) = overrides::active(barn, &run.workspace, &run.environment)?;
     overrides.retain(|one| one.herds.contains(&run.herd));
+
     let sized = |(name, deployed): (&String, &DeployedScenario)| {
         let limited = overrides::with_limits(deployed, name, &overrides)
             .ok()
@@ -41,6 +42,7 @@ pub(crate) fn fit(
             .is_ok();
         Some((fits, like.limits?))
     };
+
     let own = deployment
         .scenarios
         .iter()
@@ -51,6 +53,7 @@ pub(crate) fn fit(
     else {
         return Ok(false);
     };
+
     run.limits = Some(limits);
     Ok(fits)
 }
@@ -85,6 +88,7 @@ impl ErasureHolds {
             let Some((deployment, _)) = deployment_key(workspace, environment).get(barn)? else {
                 continue;
             };
+
             let is_own = |name: &String| {
                 deployment
                     .scenarios
@@ -98,6 +102,7 @@ impl ErasureHolds {
             let scenarios: BTreeSet<String> = held
                 .map(|(name, _)| scenario_id(workspace, environment, name))
                 .collect();
+
             let own = || {
                 runs().filter(|other| {
                     other.herd == run.herd
@@ -118,6 +123,7 @@ impl ErasureHolds {
                         herds.get(&run.herd),
                         nodes,
                     )?;
+
             holds.insert(
                 run.id.clone(),
                 ErasureHold {

@@ -57,6 +57,7 @@ impl RunRetention {
 pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
     let now = SystemTime::now();
     let mut unused: Vec<String> = Vec::new();
+
     let runs = RUNS.rows_before(barn, "", usize::MAX)?;
     let mut history = RunRetention::default();
     let mut rounds: BTreeSet<String> = BTreeSet::new();
@@ -79,6 +80,7 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
             .into_iter()
             .flat_map(|(run, _)| run.after),
     );
+
     for run in runs.iter().map(TableRow::decode) {
         let run: Run = run?;
         if !history.keeps(&run) {
@@ -93,11 +95,13 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
             rounds.extend(run.events.into_iter().map(|event| event.round));
         }
     }
+
     // No round continues in the meantime, because the same task does both.
     unused.extend(decisions::unused(barn, &rounds)?);
     unused.extend(metadata::unused(barn, now)?);
     unused.extend(cost::unused(barn)?);
     unused.extend(unused_totals(barn)?);
+
     let mut releases: BTreeMap<String, usize> = BTreeMap::new();
     let mut used: BTreeSet<String> = BTreeSet::new();
     // The newest ones come first.
@@ -114,6 +118,7 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
             used.insert(entry.decode()?.artifact);
         }
     }
+
     used.extend(
         DEPLOYMENTS
             .values(barn)?
@@ -127,6 +132,7 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
             .filter_map(|repository| Some(repository.progress?.accepted)),
     );
     used.extend(active_runs(barn)?.into_iter().map(|(run, _)| run.artifact));
+
     for entry in ARTIFACTS.rows(barn)? {
         let stored: StoredArtifact = entry.decode()?;
         let digest = entry.id();
@@ -141,6 +147,7 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
             unused.push(entry.key);
         }
     }
+
     for keys in unused.chunks(BATCH) {
         barn.commit(
             keys.iter()
@@ -150,6 +157,7 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
         )
         .await?;
     }
+
     if !unused.is_empty() {
         tracing::debug!(keys = unused.len(), "removed what nobody needs any more");
     }
@@ -180,6 +188,7 @@ mod tests {
         let mut kept = |scenario: &str, count: usize| {
             (0..count).filter(|_| history.keeps(&run(scenario))).count()
         };
+
         assert_eq!(
             [
                 kept("busy", KEPT_RUNS + 5),

@@ -149,6 +149,7 @@ impl RunManager {
         else {
             return Ok(transaction);
         };
+
         let key = directories_table(run).key(&id);
         if key.row(&self.barn)?.is_some() {
             return Ok(transaction);
@@ -216,6 +217,7 @@ impl RunManager {
                 [&key],
             );
         }
+
         match run.job() {
             Job::Replay => transaction = self.catalogs.credit(transaction, run)?,
             // It has not started, or its request was wrong.
@@ -225,6 +227,7 @@ impl RunManager {
             Job::Erasure => transaction = metadata::forget_examples(&self.barn, transaction, run)?,
             Job::NoJob | Job::ErasurePreview | Job::ReplayPreview => return Ok(transaction),
         }
+
         let [_, verb] = verbs(run.job());
         let failure = if run.state() == State::Succeeded {
             ""

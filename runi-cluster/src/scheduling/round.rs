@@ -413,6 +413,7 @@ fn check_upstream(barn: &Barn, run: &Run) -> Result<Admission, BarnError> {
         let Some((before, _)) = RUNS.get(barn, id)? else {
             continue;
         };
+
         match before.state() {
             State::Succeeded => {}
             State::Running
@@ -437,5 +438,6 @@ fn check_upstream(barn: &Barn, run: &Run) -> Result<Admission, BarnError> {
             }
         }
     }
+
     Ok(waiting.map_or(Admission::Ready, Admission::Blocked))
 }

@@ -48,6 +48,7 @@ pub(crate) fn new_runs<'h>(
             )
         })
     };
+
     ids.iter().filter_map(run).collect()
 }
 
@@ -74,6 +75,7 @@ pub(crate) fn new_run(
         following: deployed.is_service().then(Following::default),
         ..Run::default()
     };
+
     set_limits(&mut run, deployed, herd);
     add_event(&mut run, format!("started by {by}"));
     change(&mut run, State::Waiting, "waits for an agent");
@@ -108,6 +110,7 @@ pub(crate) fn decided_in(run: &mut Run, round: &str) {
 pub(crate) fn change(run: &mut Run, state: State, reason: impl Into<String>) {
     run.set_state(state);
     run.reason = reason.into();
+
     match state {
         State::Running => {
             run.started = now();
@@ -124,6 +127,7 @@ pub(crate) fn change(run: &mut Run, state: State, reason: impl Into<String>) {
         }
         State::Succeeded | State::Failed | State::Cancelled | State::Skipped => run.ended = now(),
     }
+
     let message = if state == State::Succeeded {
         "succeeded".to_owned()
     } else {

@@ -168,6 +168,7 @@ pub(crate) async fn start_due_runs(
     if barn.check_disk_space().is_err() {
         return Ok(());
     }
+
     deployments.update(barn)?;
     for (key, (deployment, revision)) in &deployments.all {
         for (name, deployed) in deployment.services() {
@@ -175,6 +176,7 @@ pub(crate) async fn start_due_runs(
             if !service.is_due() {
                 continue;
             }
+
             let id = RUNS.new_ids(barn)?.next().unwrap_or_default();
             let following = Some(service.inherited(&deployed.herd));
             // As with a schedule, `due` says that nobody has asked for the run.
@@ -183,6 +185,7 @@ pub(crate) async fn start_due_runs(
                 due: now(),
                 ..new_run(id, deployment, name, deployed, BY, None)
             };
+
             let transaction = Transaction::default()
                 .require(key, *revision)
                 .require(latest_key(&run), service.revision);
@@ -225,12 +228,14 @@ impl StreamSupervision {
             stops: BTreeMap::new(),
             running: BTreeSet::new(),
         };
+
         for run in runs().filter(|run| run.following.is_some() && run.cancelled_by.is_empty()) {
             // The order of the queue cannot tell this. A person may get the id of a run just before
             // the leader does, and store it later.
             let is_replaced = latest_key(run)
                 .value(barn)?
                 .is_some_and(|latest| latest != run.id);
+
             let why = match (
                 declared(barn, deployments, run)?,
                 stream_paused_by(barn, &run.workspace, &run.environment, &run.scenario)?,
@@ -273,6 +278,7 @@ impl StreamSupervision {
                         .then(|| "its overrides or limits have changed".to_owned())
                 }
             };
+
             if let Some(why) = why {
                 streams.stops.insert(run.id.clone(), why);
             } else if run.state() == State::Running {
@@ -354,10 +360,12 @@ impl RunManager {
         run.record.clone_from(&progress.record);
         // Nobody has accepted the gaps that a later attempt may find.
         run.accept_gaps = false;
+
         // The queue stays as it is, so this causes no round of the controller.
         let mut transaction = Transaction::default()
             .require(RUNS.key(&run.id), revision)
             .put(&RUNS.key(&run.id), &run);
+
         // Its batches are published, so datasets must not look stale or failed until it ends.
         let so_far = Run {
             state: State::Succeeded.into(),
@@ -370,6 +378,7 @@ impl RunManager {
             self.catalogs.credit(transaction, &so_far)?,
             &so_far,
         )?;
+
         let Run {
             herd,
             workspace,
@@ -384,6 +393,7 @@ impl RunManager {
             name,
         }));
         let (mut totals, revision) = key.get(&self.barn)?.unwrap_or_default();
+
         let api::Backlog {
             lag,
             held,
@@ -402,6 +412,7 @@ impl RunManager {
                 ..StreamRecord::default()
             },
         );
+
         Ok(self
             .barn
             .commit(transaction.require(&key, revision).try_put(&key, &totals)?)
@@ -428,6 +439,7 @@ pub(crate) fn describe(
                 State::Waiting | State::Failed | State::Skipped
             )
         });
+
         Ok(api::Schedule {
             workspace: deployment.workspace.clone(),
             environment: deployment.environment.clone(),

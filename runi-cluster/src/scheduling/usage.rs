@@ -160,6 +160,7 @@ impl RunManager {
         // The totals of scenarios with their revisions, and whether they have changed.
         let mut sums: BTreeMap<String, ((ScenarioTotals, u64), bool)> = BTreeMap::new();
         let mut transitions = Vec::new();
+
         for (run, work) in runs {
             let Some(mut transition) = RunTransition::of(&self.barn, run, work)? else {
                 continue;
@@ -170,16 +171,19 @@ impl RunManager {
                 end,
                 ..
             } = &mut transition;
+
             if let Some(attempt) = attempt {
                 let memory = reserved(run)
                     .map(|(_, limits)| limits.memory)
                     .fold(0, u64::saturating_add);
                 transaction = cost::charge(&self.barn, transaction, told, attempt, memory)?;
             }
+
             // Jobs are billed, but must neither raise nor clear alerts for their scenario.
             if run.job().is_some() {
                 continue;
             }
+
             let ((totals, _), has_changed) = match sums.entry(scenario_key(&told.scenario)) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(place) => {
@@ -187,6 +191,7 @@ impl RunManager {
                     place.insert((stored, false))
                 }
             };
+
             if let Some(attempt) = attempt {
                 totals.add_attempt(attempt, &told.work);
             }
@@ -194,10 +199,12 @@ impl RunManager {
                 totals.add_run(cause, time);
             }
             *has_changed |= attempt.is_some() || end.is_some();
+
             // Only agents know the domain.
             totals.domain().clone_into(&mut told.work.domain);
             transitions.push((run, transition));
         }
+
         for (id, ((totals, revision), _)) in sums
             .into_iter()
             .filter(|(_, (_, has_changed))| *has_changed)
@@ -205,9 +212,11 @@ impl RunManager {
             let key = TOTALS.key(&id);
             transaction = transaction.require(&key, revision).try_put(&key, &totals)?;
         }
+
         if !self.barn.commit(transaction).await?.committed {
             return Ok(false);
         }
+
         for (run, transition) in transitions {
             transition.tell(&self.telemetry);
             if let Err(error) = self.alert(run, transition.attempt.map(|attempt| attempt.cause)) {

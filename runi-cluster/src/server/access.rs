@@ -67,6 +67,7 @@ pub(crate) fn check(
             )),
         };
     }
+
     // A stale replica would accept revoked tokens and removed nodes. Its metrics describe only
     // itself.
     if cluster.barn.is_stale_replica() && path != metrics::PATH {
@@ -74,6 +75,7 @@ pub(crate) fn check(
             "the disk of this server is full, and it is not the leader; free some space, or call another one",
         ));
     }
+
     if let Some(forwarded) = headers.get(FORWARDED).filter(|_| owner.is_server) {
         // The caller must not take this for its own removal.
         if !cluster.membership.is_known(owner) {
@@ -90,9 +92,11 @@ pub(crate) fn check(
             cluster.auth.authenticate(&caller.token)
         };
     }
+
     if path.starts_with(NODES_SERVICE) || path.starts_with(LOGINS) || FOR_ALL.contains(&path) {
         return Ok(Caller::default());
     }
+
     if path.starts_with(AGENTS) {
         return match owner
             .node
@@ -107,6 +111,7 @@ pub(crate) fn check(
             None => Err(removed(cluster)),
         };
     }
+
     let token = headers
         .get(AUTHORIZATION)
         .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
@@ -114,6 +119,7 @@ pub(crate) fn check(
         Status::unauthenticated("a token is missing: send the header `Authorization: Bearer TOKEN`")
     })?;
     let token = token_hash(token);
+
     let is_passed_on =
         FOR_LEADER.iter().any(|start| path.starts_with(start)) && !UPLOAD.contains(&path);
     match cluster.auth.authenticate(&token) {

@@ -95,6 +95,7 @@ impl ClusterServer {
             days: DAYS,
             signing_key,
         };
+
         let headers = caller
             .to_header()
             .map(|header| (http::HeaderName::from_static(FORWARDED), header))
@@ -105,6 +106,7 @@ impl ClusterServer {
             tonic::Extensions::new(),
             account,
         );
+
         Ok(
             ClusterClient::new(self.cluster.leader_channel(leader, &caller)?)
                 .create_account(request)

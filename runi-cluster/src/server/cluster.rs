@@ -156,6 +156,7 @@ impl Cluster {
                 channels: BTreeMap::new(),
             };
         }
+
         Ok(
             match known
                 .channels

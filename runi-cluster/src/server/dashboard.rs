@@ -70,9 +70,11 @@ async fn respond(
             ),
         );
     }
+
     let Some(name) = request.uri().path().strip_prefix(DIRECTORY) else {
         return redirect(DIRECTORY, None);
     };
+
     let cookies = request
         .headers()
         .get_all(COOKIE)
@@ -81,6 +83,7 @@ async fn respond(
     let token = cookies
         .flat_map(|cookies| cookies.split(';'))
         .find_map(|cookie| cookie.trim().strip_prefix(TOKEN));
+
     match (request.method(), name) {
         (&Method::POST, SIGN_IN) => {
             return change_account(services, address, request.into_body()).await;
@@ -96,12 +99,14 @@ async fn respond(
             );
         }
     }
+
     if let Some(asset) = asset(name) {
         return asset;
     }
     let Some(token) = token else {
         return html(StatusCode::UNAUTHORIZED, sign_in(None, false));
     };
+
     let wanted = GetPageRequest {
         name: name.to_owned(),
         query: request.uri().query().unwrap_or_default().to_owned(),
@@ -122,10 +127,12 @@ async fn change_account(services: GrpcServices, address: IpAddr, form: Body) -> 
             sign_in(Some("This is not a token."), false),
         );
     };
+
     let token = parameter(&String::from_utf8_lossy(&form.to_bytes()), "token");
     if token.is_empty() {
         return redirect(SIGN_IN, Some(format!("{TOKEN}; Max-Age=0; {ATTRIBUTES}")));
     }
+
     // The cluster knows the whole token, so one that it accepts has nothing that would end the
     // cookie.
     match page(services, address, token.trim(), GetPageRequest::default()).await {

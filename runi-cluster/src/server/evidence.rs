@@ -97,6 +97,7 @@ pub(crate) async fn gather_evidence(
     } else {
         None
     };
+
     let (cluster, collected_by) = (cluster.clone(), by.to_owned());
     // The whole audit log is verified, which takes long.
     let collect = move || -> Result<Evidence, BarnError> {
@@ -105,6 +106,7 @@ pub(crate) async fn gather_evidence(
             MAX_RECORDS,
             Some(&question.period),
         )?;
+
         let mut exhibits = Vec::from(access_exhibits(&cluster, &question)?);
         exhibits.extend(release_exhibits(&cluster, &question, &deployments)?);
         exhibits.push(quality_exhibit(&cluster, &question)?);
@@ -118,6 +120,7 @@ pub(crate) async fn gather_evidence(
             damaged: report.damaged,
         })
     };
+
     blocking(move || collect().map_err(Status::from)).await
 }
 
@@ -149,6 +152,7 @@ fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhib
             );
         }
     }
+
     let mut roles = exhibit(
         "roles",
         "Roles",
@@ -158,6 +162,7 @@ fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhib
     roles
         .gaps
         .push("Administrators have all permissions without a role.".to_owned());
+
     let mut rules = exhibit(
         "rules",
         "Approvals that herds demand",
@@ -178,6 +183,7 @@ fn access_exhibits(cluster: &Cluster, question: &EvidenceQuery) -> Result<[Exhib
             });
         }
     }
+
     Ok([accounts, roles, rules])
 }
 
@@ -204,6 +210,7 @@ fn release_exhibits(
     releases
             .gaps
             .push("A commit that is marked as claimed is what the builder of the artifact says. The cluster has not seen it.".to_owned());
+
     let gap = "The signer of an artifact vouches for its tests. The cluster runs them itself only for the branches that it follows.";
     let mut tests = exhibit(
         "tests",
@@ -217,6 +224,7 @@ fn release_exhibits(
                 .to_owned(),
         );
     }
+
     let mut artifacts = BTreeMap::new();
     for Deployment {
         workspace,
@@ -232,6 +240,7 @@ fn release_exhibits(
             let since = time(first.time);
             releases.gaps.push(format!("Releases of `{workspace}` in `{environment}` before {since} are only in the audit log."));
         }
+
         for release in kept
             .iter()
             .filter(|release| question.period.contains(&release.time))
@@ -253,6 +262,7 @@ fn release_exhibits(
                     release.by.clone(),
                 ),
             };
+
             let approvers = release
                 .approved_by
                 .iter()
@@ -278,6 +288,7 @@ fn release_exhibits(
             );
         }
     }
+
     for (digest, checks) in &artifacts {
         let check = |name: &str| checks.get(name).map_or("not recorded", String::as_str);
         add(
@@ -310,6 +321,7 @@ fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibi
         &columns,
         "Only what contracts and scenarios declare is checked.",
     );
+
     let mut counts: BTreeMap<[String; 4], (u64, u64, String)> = BTreeMap::new();
     let (entries, mut without_record) = (RUNS.rows(&cluster.barn)?, 0);
     for (number, run) in entries.iter().map(TableRow::decode).enumerate() {
@@ -323,6 +335,7 @@ fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibi
                 time(ended)
             ));
         }
+
         if !has_ended(&run)
             || run.attempt == 0
             || run.job().is_some()
@@ -331,6 +344,7 @@ fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibi
         {
             continue;
         }
+
         let verdicts = serde_json::from_str::<RunRecord>(&run.record).map(|record| record.verdicts);
         without_record += u64::from(verdicts.is_err());
         let verdicts = verdicts.into_iter().flatten().map(|verdict| {
@@ -358,11 +372,13 @@ fn quality_exhibit(cluster: &Cluster, question: &EvidenceQuery) -> Result<Exhibi
             };
         }
     }
+
     if without_record > 0 {
         quality.gaps.push(format!(
             "Runs that have left no record of their checks: {without_record}."
         ));
     }
+
     for ([workspace, environment, scenario, check], (held, failed, last)) in &counts {
         add(
             &mut quality,
@@ -401,6 +417,7 @@ async fn personal_data(
         "`runi privacy` in each workspace has the purposes, the recipients and the retention."
             .to_owned(),
     );
+
     for deployment in deployments {
         let Deployment {
             workspace,
@@ -408,6 +425,7 @@ async fn personal_data(
             scenarios,
             ..
         } = deployment;
+
         let (artifact, _directory) = cluster.artifacts.open(&deployment.artifact).await?;
         let (name, engine, today) = (
             environment.clone(),
@@ -432,6 +450,7 @@ async fn personal_data(
                     .push(format!("This version of Runi cannot compile `{workspace}` in `{environment}`, so its fields are missing."));
             continue;
         };
+
         for field in fields {
             let labels = joined(&field.labels);
             for scenario in field.scenarios.iter().filter(|name| {
@@ -495,6 +514,7 @@ fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
         &columns[..3],
         "Runi knows accounts, but not who uses them.",
     );
+
     let gap = "Calls without a valid token are not recorded, and only 100 refusals of an account in a minute.";
     let mut refusals = exhibit("refusals", "Refused calls", &columns, gap);
     let gap = "Calls that only read are not recorded. The hash proves something only if you compare it with one that you keep elsewhere.";
@@ -504,6 +524,7 @@ fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
         &columns[..3],
         gap,
     );
+
     let gap =
         "Only those with `--cluster` are recorded. One without an end has not ended in the period.";
     let (mut erasures, mut replays) = (
@@ -513,6 +534,7 @@ fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
     erasures.gaps.push(
         "No record names the person. Keep the id of the erasure with the request, and its report with what was not searched.".to_owned(),
     );
+
     for AuditRecord {
         time: when,
         who,
@@ -534,6 +556,7 @@ fn audit(records: &[AuditRecord]) -> [Exhibit; 5] {
             true => add(&mut others, &[&when, who, action]),
         }
     }
+
     let mut exhibits = [approvals, refusals, others, erasures, replays];
     if let Some(first) = records.first().filter(|_| records.len() == MAX_RECORDS) {
         let since = time(first.time.unwrap_or_default());

@@ -126,6 +126,7 @@ fn of_server(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> 
         &[],
         cluster.rounds.microseconds.load(Relaxed) as f64 / 1e6,
     );
+
     for delivery in cluster.telemetry.deliveries() {
         metrics.add(
             MESSAGES,
@@ -154,6 +155,7 @@ fn of_nodes(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
         &[("state", "missing")],
         (servers.addresses.len() - connected) as f64,
     );
+
     let drained = cluster.membership.drained()?;
     let mut ready = cluster.agents.nodes(&drained, &BTreeSet::new());
     ready.retain(|node| !node.is_drained);
@@ -169,6 +171,7 @@ fn of_nodes(cluster: &Cluster, metrics: &mut Metrics) -> Result<(), BarnError> {
     ] {
         metrics.add(AGENTS, &[("state", state)], count as f64);
     }
+
     metrics.add(
         CORES,
         &[],
@@ -198,6 +201,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
     let readable = names
         .filter(|name| decide(caller, Permission::ReadMetrics, name, declared.get(*name)).is_ok());
     let mut active: BTreeMap<&String, Vec<Run>> = readable.map(|name| (name, Vec::new())).collect();
+
     for scenario in scenarios
         .iter()
         .filter(|scenario| active.contains_key(&scenario.herd))
@@ -206,6 +210,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
             totals.describe(scenario, metrics);
         }
     }
+
     for (name, budget) in budgets(
         barn,
         declared
@@ -223,6 +228,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
             );
         }
     }
+
     for deployment in DEPLOYMENTS.values(barn)? {
         for (name, deployed) in deployment
             .services()
@@ -248,6 +254,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
                 );
             }
         }
+
         for one in schedules::describe(barn, &deployment, seconds_now())?
             .iter()
             .filter(|one| active.contains_key(&one.herd))
@@ -265,6 +272,7 @@ fn of_herds(barn: &Barn, caller: &Caller, metrics: &mut Metrics) -> Result<(), B
             );
         }
     }
+
     let queue = active_runs(barn)?;
     for (run, _) in &queue {
         active
@@ -291,6 +299,7 @@ fn of_queue(herd: &str, runs: &[Run], metrics: &mut Metrics) {
         &[herd, ("state", "running")],
         those(State::Running).count() as f64,
     );
+
     let ages = those(State::Waiting)
         .filter_map(|run| SystemTime::try_from(run.created?).ok()?.elapsed().ok());
     metrics.add(
@@ -298,6 +307,7 @@ fn of_queue(herd: &str, runs: &[Run], metrics: &mut Metrics) {
         &[herd],
         ages.max().unwrap_or_default().as_secs() as f64,
     );
+
     let limits = || {
         those(State::Running)
             .flat_map(reserved)

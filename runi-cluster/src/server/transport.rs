@@ -74,6 +74,7 @@ pub(crate) async fn serve(
         limits: Arc::clone(&limits),
         cluster,
     };
+
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
@@ -81,6 +82,7 @@ pub(crate) async fn serve(
                     tracing::debug!(address = %peer.ip(), "refused a connection, because this address has too many");
                     continue;
                 };
+
                 if identity.is_old() {
                     let renewed = certify().and_then(|new| {
                         identity.replace(&new);
@@ -93,6 +95,7 @@ pub(crate) async fn serve(
                         }
                     }
                 }
+
                 let (acceptor, services) = (acceptor.clone(), services.clone());
                 tokio::spawn(async move {
                     if let Err(error) =
@@ -126,6 +129,7 @@ async fn connection(
         .peer_certificates()
         .and_then(|chain| chain.first());
     let owner = certificate.map(PeerIdentity::of).unwrap_or_default();
+
     // Nodes are exempt from the connection limit.
     let _counted = Some(counted).filter(|_| owner.node.is_none());
     let keep_alive = if owner.node.is_some() {
@@ -133,12 +137,14 @@ async fn connection(
     } else {
         CLIENT_KEEP_ALIVE
     };
+
     let called = Arc::new(Notify::new());
     let first = Arc::clone(&called);
     let service = hyper::service::service_fn(move |request| {
         called.notify_one();
         call(services.clone(), owner.clone(), address, request)
     });
+
     let mut server = auto::Builder::new(TokioExecutor::new());
     server
         .http1()
@@ -149,6 +155,7 @@ async fn connection(
         .timer(TokioTimer::new())
         .keep_alive_interval(keep_alive)
         .keep_alive_timeout(keep_alive);
+
     let mut serving = std::pin::pin!(server.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         served = &mut serving => return served.map_err(io::Error::other),
@@ -168,11 +175,13 @@ async fn call(
         !request.body().is_end_stream(),
     );
     let is_old = request.version() < Version::HTTP_2;
+
     let request = request.map(Body::new);
     let mut response = match dashboard::handles(&request) {
         true => dashboard::handle(services, address, request).await,
         false => handle(services, owner, address, request).await?,
     };
+
     if is_old && has_body && !response.status().is_success() {
         // Perhaps nobody has read the body, and then this connection cannot be used again.
         response
@@ -205,6 +214,7 @@ pub(crate) async fn handle(
             rest::reject(refused)
         }
     };
+
     // Otherwise, it could reject a new token, or accept a revoked one.
     if services.cluster.barn.is_new_leader()
         && access::FOR_LEADER
@@ -214,6 +224,7 @@ pub(crate) async fn handle(
     {
         return Ok(reject(&error.into()));
     }
+
     let checked = access::check(&services.cluster, &path, request.headers(), &owner);
     let counted = match &checked {
         Ok(caller) if caller.is_unchecked() => services.limits.check_address(address),
@@ -225,9 +236,11 @@ pub(crate) async fn handle(
         Ok(caller) => caller,
         Err(refused) => return Ok(reject(&refused)),
     };
+
     if path.starts_with(RAFT_PATH_PREFIX) {
         return services.cluster.barn.service().oneshot(request).await;
     }
+
     let is_upload = UPLOAD.contains(&path.as_str());
     if is_upload && !services.cluster.auth.has_any_role(&caller).unwrap_or(false) {
         return Ok(reject(&Status::permission_denied(format!(
@@ -235,6 +248,7 @@ pub(crate) async fn handle(
             caller.name
         ))));
     }
+
     let (is_known, uploader) = (!caller.name.is_empty(), caller.name.clone());
     request.extensions_mut().insert(caller);
     let response = async {
@@ -249,6 +263,7 @@ pub(crate) async fn handle(
             Ok(rest::handle(services, request).await)
         }
     };
+
     // Slow clients must not hold resources indefinitely.
     let limit = if is_known {
         REQUEST_TIMEOUT
@@ -276,6 +291,7 @@ pub(crate) async fn grpc(
         .nth(1)
         .unwrap_or_default()
         .to_owned();
+
     if service.starts_with("runi.") {
         match leader(&services.cluster, request.headers().contains_key(FORWARDED)).await {
             Ok(None)
@@ -298,6 +314,7 @@ pub(crate) async fn grpc(
             Err(refused) => return Ok(refused.into_http()),
         }
     }
+
     match service.as_str() {
         "runi.v1.Cluster" => services.people.oneshot(request).await,
         "runi.v1.Agents" => services.agents.oneshot(request).await,
@@ -326,6 +343,7 @@ pub(crate) async fn leader(
         if cluster.barn.is_leader() {
             return Ok(None);
         }
+
         let servers = cluster.barn.servers();
         let other = servers
             .leader

@@ -101,6 +101,7 @@ impl Barn {
         if !is_majority(&|id| connected.contains(id)) {
             return Ok(false);
         }
+
         let before = self.raft.metrics().borrow_watched().last_log_index;
         self.commit(Transaction::default()).await?;
         let wait = self.raft.wait(Some(REPLICATION_TIMEOUT));
@@ -138,6 +139,7 @@ impl Barn {
         let can_lead = |id: &u64| {
             *id != self.id && voters.contains(id) && connected.contains(id) && !full.contains(id)
         };
+
         // Only a leader knows how far the others are.
         let progress = self
             .raft
@@ -151,6 +153,7 @@ impl Barn {
             .filter(|(id, _)| can_lead(id))
             .max_by_key(|(_, stored)| stored.map(|stored| stored.index));
         let Some((next, _)) = furthest else { return };
+
         if self.raft.trigger().transfer_leader(next).await.is_ok() {
             let wait = self.raft.wait(Some(TRANSFER_TIMEOUT));
             let led = wait

@@ -332,6 +332,7 @@ mod tests {
             barn.commit(leased("new", now + HOUR, &["k/new"]))
                 .await
                 .unwrap();
+
             assert!(
                 barn.get("k/old").unwrap().is_some() && barn.get_leased("k/old").unwrap().is_none()
             );
@@ -342,9 +343,11 @@ mod tests {
                     .unwrap()
                     .committed
             );
+
             barn.copy_to(copy.clone()).await.unwrap();
             barn.close().await;
         });
+
         restore(std::fs::File::open(copy).unwrap(), second.path(), |_, _| {
             true
         })
@@ -358,11 +361,13 @@ mod tests {
                 .await
                 .unwrap()
                 .unwrap();
+
             assert_eq!(keys(&barn), ["k/new"]);
             assert_eq!(
                 milliseconds(barn.get_leased("k/new").unwrap().unwrap().1),
                 milliseconds(now + HOUR)
             );
+
             barn.expire(now + HOUR).await.unwrap();
             assert!(keys(&barn).is_empty());
             barn.close().await;

@@ -202,6 +202,7 @@ impl RaftLogReader<RaftTypes> for LogStore {
         if start >= end {
             return Ok(Vec::new());
         }
+
         let entry = |read: io::Result<((u64, u64), LogEntryPayload)>| {
             read.map(|(id, payload)| openraft::Entry {
                 log_id: log_id(id),

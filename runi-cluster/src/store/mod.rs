@@ -168,15 +168,18 @@ impl Barn {
             purge_batch_size: 256,
             ..Config::default()
         };
+
         let disk = Arc::new(DiskReserve::open(directory));
         if !has_started && !disk.has_space() {
             return Err(BarnError::InsufficientSpace(directory.to_owned()));
         }
+
         let log = log::LogStore::open(&directory.join("log"), Arc::clone(&disk))?;
         let state_machine = StateMachine::open(directory, log.clone())?;
         if has_started {
             state_machine.check()?;
         }
+
         let state = state_machine.state.clone();
         let config = Arc::new(config.validate().map_err(other)?);
         let network = peers::PeerNetwork {
@@ -186,6 +189,7 @@ impl Barn {
         let raft = Raft::new(id, config, network.clone(), log, state_machine)
             .await
             .map_err(other)?;
+
         if let Some(address) = bootstrap
             && !raft.is_initialized().await.map_err(other)?
         {
@@ -193,6 +197,7 @@ impl Barn {
                 .await
                 .map_err(other)?;
         }
+
         let service = RaftService::new(id, raft.clone(), directory.to_owned(), Arc::clone(&disk));
         Ok(Self {
             raft,
@@ -386,6 +391,7 @@ impl Barn {
             .addresses
             .remove(&self.id)
             .filter(|earlier| earlier != address);
+
         loop {
             if let Some(earlier) = earlier.take_if(|_| wait > Duration::from_secs(3)) {
                 tracing::warn!(target: "runi::waiting", "a new address needs a majority; start the other servers, or this one at `{earlier}` again");
@@ -399,11 +405,13 @@ impl Barn {
             {
                 return Ok(());
             }
+
             if self.is_leader()
                 && let Err(error) = admit(&self.raft, self.id, address).await
             {
                 tracing::debug!(%error, "the new address is not stored yet");
             }
+
             let others: BTreeSet<String> = self
                 .servers()
                 .addresses
@@ -419,6 +427,7 @@ impl Barn {
                     Err(error) => tracing::debug!(%error, other, "this server is not admitted yet"),
                 }
             }
+
             tokio::time::sleep(wait).await;
             wait = backoff.next_delay();
         }
@@ -517,6 +526,7 @@ async fn admit(raft: &Raft, id: u64, address: &str) -> Result<(), BarnError> {
             servers.voter_ids().any(|voter| voter == id),
         )
     };
+
     if known.as_deref().is_some_and(|known| known != address) {
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, node)]));
         raft.change_membership(change, true)
@@ -527,6 +537,7 @@ async fn admit(raft: &Raft, id: u64, address: &str) -> Result<(), BarnError> {
             .await
             .map_err(BarnError::unavailable)?;
     }
+
     if !is_voter {
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
         raft.change_membership(change, true)

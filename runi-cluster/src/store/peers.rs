@@ -285,6 +285,7 @@ impl RaftNetworkV2<RaftTypes> for PeerClient {
             let Some(first) = input.next().await else {
                 return Ok(futures::stream::empty().boxed());
             };
+
             let input = futures::stream::iter([first])
                 .chain(input)
                 .filter_map(|request| async move { encode(&request).ok() });
@@ -299,6 +300,7 @@ impl RaftNetworkV2<RaftTypes> for PeerClient {
                     )
                     .await
             };
+
             let responses = call
                 .await
                 .map_err(|error| RPCError::from(unreachable(error)))?
@@ -335,6 +337,7 @@ impl RaftNetworkV2<RaftTypes> for PeerClient {
                 .await?;
             decode(&response.into_inner())
         };
+
         tokio::select! {
             response = tokio::time::timeout(option.hard_ttl(), send) => {
                 response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))).map_err(|error| unreachable(error).into())

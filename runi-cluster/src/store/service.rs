@@ -97,6 +97,7 @@ impl RaftService {
             ),
             _ => Err(Status::unimplemented(path)),
         };
+
         response.map(Response::new)
     }
 
@@ -107,6 +108,7 @@ impl RaftService {
         let requests = request
             .into_inner()
             .filter_map(|message| async move { decode(&message.ok()?).ok() });
+
         let was_refused = Arc::new(AtomicBool::new(false));
         let (service, reject) = (self.clone(), Arc::clone(&was_refused));
         let requests = requests.scan((), move |(), request| {
@@ -117,6 +119,7 @@ impl RaftService {
                     .ok(),
             )
         });
+
         let responses = self.raft.stream_append(requests).map(|response| {
             response
                 .map_err(internal)
@@ -139,12 +142,14 @@ impl RaftService {
             .await?
             .ok_or_else(|| internal("the copy of the state is empty"))?;
         let (vote, meta): (VoteOf<RaftTypes>, SnapshotMetaOf<RaftTypes>) = decode(&header)?;
+
         let path = self
             .directory
             .join(format!("{RECEIVED}{}", uuid::Uuid::new_v4()));
         let mut file = tokio::fs::File::create(&path).await?;
         // Delete a partial snapshot on failure.
         let incomplete = tempfile::TempPath::try_from_path(path)?;
+
         let mut size = 0;
         while let Some(part) = parts.message().await? {
             size += part.len() as u64;
@@ -157,10 +162,12 @@ impl RaftService {
             file.write_all(&part).await?;
         }
         file.flush().await?;
+
         let received = SnapshotFile::open(incomplete.to_path_buf())?;
         if received.meta.last_log_id != meta.last_log_id {
             return Err(internal(other("the copy of the state is another one")));
         }
+
         // The state takes the file, even if this call ends first.
         incomplete.keep().map_err(internal)?;
         let response = self
@@ -184,6 +191,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for RaftService {
     fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
         let (service, path) = (self.clone(), request.uri().path().to_owned());
         let mut grpc = tonic::server::Grpc::new(BytesCodec).max_decoding_message_size(MAX_MESSAGE);
+
         let target = request
             .headers()
             .get(TARGET)
@@ -193,6 +201,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for RaftService {
             .headers()
             .get(SENT_FORMAT)
             .and_then(|format| format.to_str().ok()?.parse().ok());
+
         Box::pin(async move {
             if let Err(newer) = format::check(sent.unwrap_or_default(), "the message") {
                 return Ok(Status::from(BarnError::from(newer)).into_http());
@@ -200,6 +209,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for RaftService {
             if !is_own {
                 return Ok(Status::failed_precondition("this is another server").into_http());
             }
+
             Ok(match path.as_str() {
                 APPEND_STREAM => {
                     grpc.streaming(

@@ -142,6 +142,7 @@ impl SnapshotFile {
     pub(super) fn install(self, database: &Database, directory: &Path) -> io::Result<()> {
         let change = database.begin_write().map_err(other)?;
         change.delete_table(VALUES).map_err(other)?;
+
         let mut reader =
             SnapshotReader::new(BufReader::with_capacity(1 << 20, File::open(&self.path)?));
         let position = reader.position()?;
@@ -159,6 +160,7 @@ impl SnapshotFile {
                     .map_err(other)?;
             }
         }
+
         let current = directory.join(FILE);
         if self.path != current {
             commit_file(&self.file, &self.path, &current)?;
@@ -176,6 +178,7 @@ pub(crate) fn parts(mut file: File) -> impl Stream<Item = io::Result<Bytes>> + S
             (&mut file).take(CHUNK_SIZE).read_to_end(&mut part)?;
             Ok(part)
         };
+
         loop {
             match next() {
                 Ok(part) if part.is_empty() => return,
@@ -203,6 +206,7 @@ pub(crate) fn restore(
 ) -> io::Result<()> {
     let mut reader = SnapshotReader::new(copy);
     let position = reader.position()?.of_new_cluster();
+
     let database = Database::create(directory.join(DATABASE)).map_err(other)?;
     let change = database.begin_write().map_err(other)?;
     {
@@ -222,6 +226,7 @@ pub(crate) fn restore(
             }
         }
     }
+
     change.commit().map_err(other)
 }
 
@@ -320,6 +325,7 @@ mod tests {
             .insert("key", &b"12345678value"[..])
             .unwrap();
         change.commit().unwrap();
+
         let path = directory.path().join("copy");
         write(&database.begin_read().unwrap(), &path).unwrap();
         let copy = std::fs::read(&path).unwrap();
@@ -327,10 +333,12 @@ mod tests {
             let target = tempfile::tempdir().unwrap();
             restore(bytes, target.path(), |_, value| value == b"value")
         };
+
         attempt(&copy).unwrap();
         for end in 0..copy.len() {
             assert!(attempt(&copy[..end]).is_err(), "{end}");
         }
+
         let mut changed = copy.clone();
         *changed.last_mut().unwrap() ^= 1;
         assert!(attempt(&changed).is_err());

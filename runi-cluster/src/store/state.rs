@@ -161,6 +161,7 @@ impl StateReader {
             .map_err(other)?
             .open_table(VALUES)
             .map_err(other)?;
+
         let end = format!("{prefix}{}", char::MAX);
         let end = if before.is_empty() {
             end.as_str()
@@ -248,6 +249,7 @@ impl StateMachine {
             }
             error => other(error),
         })?;
+
         let change = database.begin_write().map_err(other)?;
         let position = {
             let mut table = change.open_table(POSITION).map_err(other)?;
@@ -263,6 +265,7 @@ impl StateMachine {
             position
         };
         change.commit().map_err(other)?;
+
         let state = StateReader {
             database: Arc::new(database),
             history: Arc::new(ChangeHistory::starting_at(position.revision)),
@@ -379,6 +382,7 @@ impl StateMachine {
                             value: change.value.clone(),
                         });
                     }
+
                     let mut leases = LeaseWriter {
                         values: &mut values,
                         revision,
@@ -388,6 +392,7 @@ impl StateMachine {
                         .leases
                         .iter()
                         .try_for_each(|change| leases.apply(change))?;
+
                     if let Some(record) = &transaction.audit {
                         let (number, last) = self.position.audited;
                         let hash = *audit_hash(&last, record).as_bytes();
@@ -403,6 +408,7 @@ impl StateMachine {
                 }
             }
         }
+
         Ok(TransactionOutcome {
             committed,
             revision: self.position.revision,

@@ -75,6 +75,7 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
             .await
             .unwrap();
         assert!(created.committed);
+
         // Somebody else has created it.
         let refused = barn
             .commit(
@@ -88,6 +89,7 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
             (refused.committed, refused.revision),
             (false, created.revision)
         );
+
         let changed = barn
             .commit(
                 Transaction::default()
@@ -103,6 +105,7 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
         );
         barn.close().await;
     });
+
     runtime().block_on(async {
         let barn = open(directory.path()).await;
         barn.catch_up().await.unwrap();
@@ -112,6 +115,7 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
                 .map(|entry| entry.key)
                 .collect::<Vec<_>>()
         };
+
         let (entries, revision) = (barn.list("a/", "", 10).unwrap(), barn.revision().unwrap());
         assert_eq!(
             (keys(entries), revision),
@@ -122,6 +126,7 @@ fn a_transaction_needs_its_conditions_and_survives_a_restart() {
         assert_eq!(keys(barn.list_back("a/", "a/2", 10).unwrap()), ["a/1"]);
         assert_eq!(barn.get("a/1").unwrap().unwrap().value, b"new");
         assert_eq!(barn.get("b").unwrap(), None);
+
         // Earlier changes are forgotten, later ones are known.
         assert_eq!(barn.changes(0, ""), None);
         barn.commit(Transaction::default().put_bytes("a/3", "z"))
@@ -149,6 +154,7 @@ fn a_copy_of_the_state_waits_for_room() {
                 .await
                 .is_some()
         );
+
         // The added part takes no space.
         let file = std::fs::File::options()
             .write(true)
@@ -165,6 +171,7 @@ fn a_copy_of_the_state_waits_for_room() {
                 "{error}"
             );
         }
+
         assert!(
             state_machine
                 .try_create_snapshot_builder(false)
@@ -198,6 +205,7 @@ fn a_server_takes_a_copy_of_the_state_and_keeps_nothing_of_a_broken_one() {
         leader.copy_to(path.clone()).await.unwrap();
         let vote = leader.raft.metrics().borrow_watched().vote;
         let header = encode(&(vote, SnapshotFile::open(path.clone()).unwrap().meta)).unwrap();
+
         let server = Barn::open(
             second.path(),
             Arc::clone(&leader.network.identity),
@@ -215,10 +223,12 @@ fn a_server_takes_a_copy_of_the_state_and_keeps_nothing_of_a_broken_one() {
                 .client_streaming(request, SNAPSHOT.parse().unwrap(), BytesCodec)
                 .await
         };
+
         let files = || std::fs::read_dir(second.path()).unwrap().count();
         let before = files();
         assert!(send(vec![0; 3]).await.is_err());
         assert_eq!(files(), before);
+
         send(std::fs::read(path).unwrap()).await.unwrap();
         assert_eq!(server.get("a").unwrap().unwrap().value, b"x");
         leader.close().await;

@@ -108,6 +108,7 @@ impl CertificateAuthority {
             names.extend([SERVER_NAME.to_owned(), format!("{name}{SERVER}")]);
             names.extend(addresses.iter().cloned());
         }
+
         // Certificates name the CA, so its parameters must stay the same.
         let issuer = Issuer::new(authority()?, KeyPair::from_pem(&self.key).map_err(other)?);
         let key = KeyPair::generate().map_err(other)?;
@@ -118,6 +119,7 @@ impl CertificateAuthority {
         )?
         .signed_by(&key, &issuer)
         .map_err(other)?;
+
         Ok(NodeIdentity::new(
             name,
             &self.certificate,
@@ -298,12 +300,14 @@ impl NodeIdentity {
             ))
             .domain_name(SERVER_NAME)
             .timeout(HANDSHAKE_TIMEOUT);
+
         let endpoint = Endpoint::from_shared(format!("https://{address}"))
             .and_then(|endpoint| endpoint.tls_config(tls));
         let endpoint = endpoint.map_err(|source| ConnectError::Endpoint {
             address: address.to_owned(),
             source,
         })?;
+
         let keep_alive = Duration::from_secs(2);
         let endpoint = endpoint
             .http2_keep_alive_interval(keep_alive)
@@ -368,6 +372,7 @@ mod tests {
             node: Some("one".to_owned()),
             serial: "s1".to_owned(),
         };
+
         assert_eq!([node(true), node(false)], [owner(true), owner(false)]);
         assert_eq!(
             CertificateAuthority::open(directory.path(), false)

@@ -46,6 +46,7 @@ impl CapacityNeed {
             is_drained: false,
             ..node.clone()
         };
+
         let alone = std::slice::from_ref(&node);
         if load(alone).place(&part, alone).is_err() {
             return load(alone)
@@ -53,6 +54,7 @@ impl CapacityNeed {
                 .pop()
                 .map(|(_, verdict)| verdict);
         }
+
         let fits = |nodes: &[AgentNode]| load(nodes).place(&self.request, nodes).is_ok();
         if fits(alone) {
             return None;
@@ -62,6 +64,7 @@ impl CapacityNeed {
                 "has no room for all executors, and is not reachable from other agents".to_owned(),
             );
         }
+
         let all = [own, &vec![node; max.min(self.request.executors.len() + 1)]].concat();
         (!fits(&all))
             .then(|| format!("has too little room for all executors with `--autoscale-max {max}`"))
@@ -83,6 +86,7 @@ pub(super) fn variables(need: Option<&CapacityNeed>) -> Vec<(&'static str, Strin
         .and_then(|need| need.herd.as_ref())
         .into_iter()
         .flat_map(|herd| &herd.isolation.nodes);
+
     // Herd authors control these strings, and a script may use them unquoted.
     let is_plain = |text: &str| {
         !text.starts_with('-')
@@ -93,6 +97,7 @@ pub(super) fn variables(need: Option<&CapacityNeed>) -> Vec<(&'static str, Strin
     let labels = labels
         .filter(|(name, value)| is_plain(name) && is_plain(value))
         .map(|(name, value)| format!("{name}={value}"));
+
     vec![
         ("RUNI_CORES", cpu_milli.div_ceil(1000).to_string()),
         ("RUNI_MEMORY_MB", memory.div_ceil(1 << 20).to_string()),
@@ -127,6 +132,7 @@ pub(super) fn demand(
         .collect();
     let mut requests = fleet.agents.ready();
     requests.retain(|request| waiting.contains(&request.run));
+
     let mut herds: BTreeMap<String, Herd> = BTreeMap::new();
     for name in requests
         .iter()
@@ -135,6 +141,7 @@ pub(super) fn demand(
     {
         herds.extend(find_herd(&fleet.barn, name)?.map(|stored| (name.clone(), stored.herd)));
     }
+
     let mut load = ClusterLoad::new(
         nodes,
         herds.values(),
@@ -144,6 +151,7 @@ pub(super) fn demand(
         needs: Vec::new(),
         chosen: BTreeSet::new(),
     };
+
     for request in requests {
         match load.place(&request, nodes) {
             Ok(placed) => demand.chosen.extend(

@@ -155,6 +155,7 @@ impl LeaderMemory {
             .retain(|unhelped| needs.iter().any(|need| need.includes(unhelped)));
         self.failed
             .retain(|(failed, _)| needs.iter().any(|need| need.includes(failed)));
+
         let has_waited = |need: &CapacityNeed| {
             self.waiting
                 .get(&need.request.run)
@@ -252,6 +253,7 @@ async fn step(
         &fleet.membership.drained()?,
         &fleet.membership.full_nodes()?,
     );
+
     let (mut joined, mut revisions) = (BTreeMap::new(), BTreeMap::new());
     for (name, added) in &stored.nodes {
         let Some((known, revision)) = NODES.get(barn, &name)? else {
@@ -262,6 +264,7 @@ async fn step(
             joined.insert(name.clone(), known);
         }
     }
+
     // No run starts on a drained node, so the queue has all of its runs if it is read
     // afterwards.
     let queue: Vec<Run> = active_runs(barn)?.into_iter().map(|(run, _)| run).collect();
@@ -269,6 +272,7 @@ async fn step(
     memory
         .nodes
         .retain(|name, _| stored.nodes.contains_key(name));
+
     let step = ScalingStep {
         fleet,
         config,
@@ -280,6 +284,7 @@ async fn step(
         queue,
         demand,
     };
+
     // Agents that have not found a new leader yet may have room.
     let knows_all = memory
         .leads_since
@@ -289,6 +294,7 @@ async fn step(
     let need = memory
         .next_need(&step.demand.needs, config)
         .filter(|_| knows_all);
+
     for (name, added) in &step.stored.nodes {
         let watched = memory.nodes.entry(name.clone()).or_default();
         if let Some(command) = watched.command.take_if(|command| command.is_finished()) {
@@ -298,6 +304,7 @@ async fn step(
                     .unwrap_or_else(|error| Err(HookError::Io(error.into()))),
             );
         }
+
         let has_changed = match added.phase {
             NodePhase::Joining => step.joining(name, added, memory).await?,
             NodePhase::Working => step.working(name, watched, need.as_ref()).await?,
@@ -307,6 +314,7 @@ async fn step(
             return Ok(());
         }
     }
+
     let is_joining = step
         .stored
         .nodes
@@ -401,6 +409,7 @@ impl ScalingStep<'_> {
             .fleet
             .membership
             .join_token_for(&name, self.config.timeout)?;
+
         let action = match &need {
             Some(need) => format!(
                 "adds the node `{name}` for the run {}, which needs {}",
@@ -416,6 +425,7 @@ impl ScalingStep<'_> {
             phase: NodePhase::Joining,
             join_token: key,
         };
+
         if self
             .store(transaction, &action, |stored| {
                 drop(stored.nodes.insert(name.clone(), added))
@@ -465,6 +475,7 @@ impl ScalingStep<'_> {
                     .need
                     .clone()
                     .and_then(|need| Some((self.obstacle(&need, node)?, need)));
+
                 let problem = unhelped.as_ref().map(|(obstacle, need)| {
                     format!("adds no more nodes for the run {} and those like it, because `{name}` {obstacle}", need.request.run)
                 });
@@ -474,6 +485,7 @@ impl ScalingStep<'_> {
                 let change = |stored: &mut AutoscalerRecord| {
                     stored.set(name, NodePhase::Working, Some(problem.unwrap_or_default()))
                 };
+
                 if self
                     .store(self.about(name).remove(&added.join_token), &action, change)
                     .await?
@@ -487,6 +499,7 @@ impl ScalingStep<'_> {
                 return Ok(true);
             }
         };
+
         let problem = format!("cannot add the node `{name}`: {problem}");
         // If it has joined, it may have runs.
         let phase = if self.joined.contains_key(name) {
@@ -494,6 +507,7 @@ impl ScalingStep<'_> {
         } else {
             NodePhase::Removing
         };
+
         if self
             .store(
                 self.draining(name)?.remove(&added.join_token),
@@ -524,6 +538,7 @@ impl ScalingStep<'_> {
                 && !node.is_drained
                 && self.obstacle(need, node).is_none()
         });
+
         if has_runs
             || is_awaited
             || self.demand.chosen.contains(name)
@@ -532,6 +547,7 @@ impl ScalingStep<'_> {
             watched.since = None;
             return Ok(false);
         }
+
         let (known, since) = (
             self.joined.get(name),
             watched.since.get_or_insert_with(Instant::now).elapsed(),
@@ -552,6 +568,7 @@ impl ScalingStep<'_> {
             }
             return Ok(true);
         }
+
         let reason = match is_connected {
             true if since >= self.config.remove_after && self.in_service() > self.config.min => {
                 "idle"
@@ -580,6 +597,7 @@ impl ScalingStep<'_> {
             }
             Some(Err(problem)) => {
                 watched.removing.fail(self.config);
+
                 let problem = format!("cannot remove the node `{name}`: the command {problem}");
                 self.store(Transaction::default(), &problem, |stored| {
                     stored.problem.clone_from(&problem)

@@ -57,12 +57,14 @@ fn a_run_with_executors_gets_nodes_if_enough_of_them_can_take_it() {
         is_reachable,
         ..AgentNode::default()
     };
+
     assert_eq!(need.obstacle(&node(4000, true), &[], 3), None);
     assert_eq!(
         need.obstacle(&node(4000, true), &[node(1000, false)], 2),
         None
     );
     assert_eq!(need.obstacle(&node(9000, false), &[], 1), None);
+
     for (node, max, reason) in [
         (node(2000, true), 9, "too small"),
         (node(4000, false), 9, "not reachable"),

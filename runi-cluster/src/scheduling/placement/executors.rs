@@ -26,6 +26,7 @@ impl ClusterLoad {
             .as_deref()
             .filter(|nodes| share.fits_when_idle(request, nodes))
             .unwrap_or(nodes);
+
         let placed = share
             .arrange(request, candidates, &self.used)
             .and_then(|positions| {
@@ -80,6 +81,7 @@ impl HerdShare {
                 *part == 0,
             )
         });
+
         let mut loads: Vec<(ResourceAmount, usize)> = used.iter().map(|used| (*used, 0)).collect();
         let mut positions = vec![0; parts.len()];
         for (part, needs) in parts {
@@ -90,16 +92,19 @@ impl HerdShare {
                     node.is_reachable || own == Some(at)
                 }
             };
+
             let all = nodes.iter().zip(&mut loads).enumerate();
             let possible = all.filter(|(at, (node, (used, _)))| {
                 is_allowed(*at, node) && self.obstacle(&request.herd, needs, node, *used).is_none()
             });
             let (at, (_, load)) = possible
                 .min_by_key(|(at, (node, (used, parts)))| (*parts, node.free(*used), *at))?;
+
             *load = (load.0.plus(needs), load.1 + 1);
             *positions.get_mut(part)? = at;
             own = own.or((part == 0).then_some(at));
         }
+
         Some(positions)
     }
 
@@ -119,6 +124,7 @@ impl HerdShare {
                     .to_owned(),
             );
         }
+
         let all_reachable: Vec<AgentNode> = nodes
             .iter()
             .map(|node| AgentNode {

@@ -175,6 +175,7 @@ impl ClusterLoad {
             used: vec![ResourceAmount::default(); nodes.len()],
             herds,
         };
+
         let positions: BTreeMap<&String, usize> = nodes
             .iter()
             .enumerate()
@@ -216,6 +217,7 @@ impl ClusterLoad {
     ) -> Result<Placement<'n>, WaitReason> {
         let share = self.herds.get(&request.herd).cloned().unwrap_or_default();
         share.check_quotas(request)?;
+
         let judged = || {
             nodes.iter().zip(&self.used).map(|(node, used)| {
                 (
@@ -232,6 +234,7 @@ impl ClusterLoad {
             let ResourceAmount(cpu_milli, memory) = node.capacity.minus(*used);
             (memory, cpu_milli, &node.name)
         });
+
         let Some((at, (node, ..))) = chosen else {
             let least = judged().filter_map(|(_, _, obstacle)| obstacle).max();
             let closest = judged()
@@ -239,6 +242,7 @@ impl ClusterLoad {
                 .map(|(node, ..)| node);
             return Err(share.wait(request, least, closest));
         };
+
         if !request.executors.is_empty() {
             return self.place_with_executors(&share, request, nodes);
         }
@@ -277,6 +281,7 @@ impl ClusterLoad {
         judged.sort_by_key(|(obstacle, free, node)| {
             (obstacle.map(Reverse), free.1, free.0, &node.name)
         });
+
         let verdict = |obstacle, free, node: &AgentNode| match obstacle {
             None => format!("has room, with {free} free"),
             Some(PlacementObstacle::Drained) => "is drained".to_owned(),
@@ -293,6 +298,7 @@ impl ClusterLoad {
             Some(PlacementObstacle::DiskFull) => "has a full disk".to_owned(),
             Some(PlacementObstacle::NoRoom) => format!("has only {free} free"),
         };
+
         judged
             .into_iter()
             .map(|(obstacle, free, node)| (node, verdict(obstacle, free, node)))

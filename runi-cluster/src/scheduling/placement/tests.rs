@@ -64,6 +64,7 @@ fn important_runs_start_first_in_their_herd() {
         run("d", "shop", Priority::High),
         run("e", "shop", Priority::High),
     ];
+
     let order: Vec<String> = prioritized(queue)
         .into_iter()
         .map(|(run, _)| run.id)
@@ -177,6 +178,7 @@ fn executors_go_to_different_agents_that_others_can_reach() {
         decide(3000, &herd, &nodes[..2]),
         "runs on `a`, with executors on `a`, `b`"
     );
+
     // A laptop needs no address.
     assert_eq!(
         decide(1500, &herd, &nodes[..1]),
@@ -189,6 +191,7 @@ fn executors_go_to_different_agents_that_others_can_reach() {
         decide(4001, &herd, &nodes)
             .contains("more or larger agents: with its executors, it needs 9.002 cores")
     );
+
     // An executor sees rows of the herd, so it has the same demands as the run.
     let foreign = AgentNode {
         herds: vec!["hr".to_owned()],
@@ -213,6 +216,7 @@ fn executors_go_to_different_agents_that_others_can_reach() {
         decide(500, &herd, &nodes),
         "runs on `a`, with executors on `a`"
     );
+
     herd.quotas.memory_bytes = Some(1999);
     assert!(decide(500, &herd, &nodes).contains("quota"));
 }

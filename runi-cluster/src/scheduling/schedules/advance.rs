@@ -72,6 +72,7 @@ pub(super) fn advance(
     for (name, deployed) in &deployment.scenarios {
         *backlogs.entry(&deployed.herd).or_default() += active.of(name).len().saturating_sub(1);
     }
+
     for name in writers_first(deployment) {
         let Some(deployed) = deployment.scenarios.get(name) else {
             continue;
@@ -79,6 +80,7 @@ pub(super) fn advance(
         let Some(schedule) = &deployed.schedule else {
             continue;
         };
+
         let mut state = match states.remove(name) {
             Some(state) => state.adapted(schedule, deployed.interval, now),
             None => ScheduleState::new(schedule, deployed.interval, now),
@@ -90,6 +92,7 @@ pub(super) fn advance(
         {
             state.succeeded(run, interval_of(run, deployment));
         }
+
         let reader = DownstreamScenario {
             deployment,
             name,
@@ -99,6 +102,7 @@ pub(super) fn advance(
         };
         state.inputs.notice(&reader);
         state.served(&reader);
+
         let is_replaced = |run: &Run| {
             run.interval
                 == text(
@@ -115,6 +119,7 @@ pub(super) fn advance(
             own if own.iter().all(|run| run.due.is_some()) => ScenarioActivity::Schedule,
             _ => ScenarioActivity::Irreplaceable,
         };
+
         // An interval is done for good, so its run must not come before that of its writer.
         let writers = deployed
             .after
@@ -132,6 +137,7 @@ pub(super) fn advance(
                 ))
             })
             .min();
+
         state.waits.clear();
         let backlog = backlogs.entry(&deployed.herd).or_default();
         let undecided = (*backlog >= MAX_RUNS).then(|| state.clone());
@@ -150,6 +156,7 @@ pub(super) fn advance(
             ),
             Trigger::Inputs => state.by_inputs(schedule, &reader, busy, now),
         };
+
         // All herds share the queue. A single run still starts, so that one scenario that catches
         // up does not stop the others.
         if let Some(undecided) = undecided.filter(|_| decision.runs.len() > 1) {
@@ -157,6 +164,7 @@ pub(super) fn advance(
             "waits until other scenarios of its herd have caught up".clone_into(&mut state.waits);
         }
         *backlog += decision.runs.len().saturating_sub(1);
+
         if decision.cancels {
             changes.cancelled.extend(
                 active
@@ -166,6 +174,7 @@ pub(super) fn advance(
                     .map(|run| run.id.clone()),
             );
         }
+
         let new = |id: String| Run {
             created: Some(timestamp(now)),
             ..new_run(id, deployment, name, deployed, STARTED_BY, None)
@@ -178,6 +187,7 @@ pub(super) fn advance(
             change(&mut run, run::State::Skipped, reason);
             changes.runs.push(run);
         }
+
         for (
             DueRun {
                 interval,
@@ -208,10 +218,12 @@ pub(super) fn advance(
                 });
                 run.after = read.map(|writer| writer.id.clone()).collect();
             }
+
             add_event(&mut run, format!("was due at {}", time_text(due)));
             active.add(run.clone());
             changes.runs.push(run);
         }
+
         changes.states.insert(name.clone(), state);
     }
     changes

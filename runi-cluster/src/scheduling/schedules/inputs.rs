@@ -104,6 +104,7 @@ impl UpstreamState {
             .retain(|(_, writer)| follows.contains_key(writer));
         self.reached
             .retain(|writer, _| follows.contains_key(writer));
+
         for (writer, sinks) in follows {
             for run in reader.ended.of(writer) {
                 let written = interval_of(run, reader.deployment);
@@ -119,6 +120,7 @@ impl UpstreamState {
                     self.failed.retain(|(failed, name)| {
                         name != writer || failed.parse().ok().zip(written).is_some_and(is_open)
                     });
+
                     if let Some(written) = written {
                         let reached = self.reached(writer, written).max(written.next().start());
                         self.reached.insert(writer.clone(), reached);
@@ -129,6 +131,7 @@ impl UpstreamState {
                 }
             }
         }
+
         while self.failed.len() > MAX_RUNS {
             self.failed.pop_first();
         }
@@ -176,6 +179,7 @@ impl UpstreamState {
     ) -> Option<String> {
         let of = |name: &str| reader.deployment.scenarios.get(name);
         let named = |name: &str| reader.named(name);
+
         let is_earlier = |run: &&Run| TriggerCause::of(run).created <= due;
         let mut earlier = above
             .iter()
@@ -186,6 +190,7 @@ impl UpstreamState {
         {
             return Some(format!("waits for {}", named(&run.scenario)));
         }
+
         if let Some((_, writer)) = self
             .failed
             .iter()
@@ -193,6 +198,7 @@ impl UpstreamState {
         {
             return Some(format!("waits for {}, which has failed", named(writer)));
         }
+
         let interval = interval?;
         // A day cannot wait for the end of its month.
         let is_behind = |writer: &&String| {
@@ -230,6 +236,7 @@ impl ScheduleState {
             let Some(cause) = self.inputs.fresh.get(&key).copied().filter(is_read) else {
                 continue;
             };
+
             // A run whose interval was done has no record, and has read nothing.
             if run.state() == run::State::Succeeded && (key.is_empty() || !run.record.is_empty()) {
                 self.inputs.fresh.remove(&key);
@@ -257,6 +264,7 @@ impl ScheduleState {
             WAITS_FOR_ITSELF.clone_into(&mut self.waits);
             return decision;
         }
+
         let above = above(reader);
         for (key, TriggerCause { created, due, .. }) in self.inputs.fresh.clone() {
             let interval = key.parse().ok();
@@ -274,6 +282,7 @@ impl ScheduleState {
                 None => {}
             }
         }
+
         decision.skipped.extend(self.give_up(schedule, now));
         decision
     }

@@ -55,6 +55,7 @@ pub(crate) async fn run(runs: RunManager) {
     let mut deployments = DeploymentCache::default();
     // The revision and the minute of the last decision. Patterns have no seconds.
     let mut decided = None;
+
     loop {
         tokio::time::sleep(TICK).await;
         let (revision, now) = (*barn.revisions().borrow(), seconds_now());
@@ -62,6 +63,7 @@ pub(crate) async fn run(runs: RunManager) {
             decided = None;
             continue;
         }
+
         let is_same = |seen| {
             !QUEUE.changed_since(barn, seen)
                 && !SCHEDULES.changed_since(barn, seen)
@@ -71,6 +73,7 @@ pub(crate) async fn run(runs: RunManager) {
             decided = Some((revision, now / 60));
             continue;
         }
+
         decided = None;
         let made = async {
             barn.catch_up().await?;
@@ -99,6 +102,7 @@ pub(crate) async fn run(runs: RunManager) {
             }
             Ok::<_, BarnError>(is_complete)
         };
+
         match made.await {
             Ok(is_complete) => decided = is_complete.then_some((revision, now / 60)),
             Err(error) => {
@@ -151,6 +155,7 @@ fn prepare(
     now: i64,
 ) -> Result<Vec<ScheduleUpdate>, BarnError> {
     deployments.update(barn)?;
+
     // The order matters. If someone else starts runs in the meantime, the revision of their state
     // is outdated. A run that ends in the meantime is in both lists.
     let stored = SCHEDULES.rows(barn)?;
@@ -169,6 +174,7 @@ fn prepare(
     let mut ends = ENDED.rows(barn)?;
     ends.sort_by_key(|end| end.revision);
     let mut ids = RUNS.new_ids(barn)?;
+
     let (mut ended, mut rest): (BTreeMap<String, Vec<(Run, u64)>>, _) =
         (BTreeMap::new(), Transaction::default());
     for end in ends {
@@ -185,6 +191,7 @@ fn prepare(
             _ => rest = rest.require(&end.key, end.revision).remove(end.key),
         }
     }
+
     let mut active: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
     // A stream always has a run, so no schedule can wait until it has none.
     for (run, revision) in queue
@@ -196,6 +203,7 @@ fn prepare(
             .or_default()
             .push((run, revision));
     }
+
     let mut prepared = vec![ScheduleUpdate {
         transaction: rest,
         stopped: Vec::new(),
@@ -214,6 +222,7 @@ fn prepare(
             active.remove(key).unwrap_or_default(),
             ended.remove(key).unwrap_or_default(),
         );
+
         let [of_active, of_ended] = [&active, &ended].map(|runs| {
             runs.iter()
                 .map(|(_, revision)| *revision)
@@ -228,6 +237,7 @@ fn prepare(
                 of_ended,
             ],
         );
+
         if was_quiet.get(key) != Some(&seen) {
             match prepare_one(deployment, *revision, &own, &active, ended, &mut ids, now) {
                 Ok(one) if one.transaction.is_empty() => {}
@@ -243,6 +253,7 @@ fn prepare(
         }
         deployments.quiet.insert(key.clone(), seen);
     }
+
     prepared.retain(|prepared| !prepared.transaction.is_empty());
     Ok(prepared)
 }
@@ -264,6 +275,7 @@ fn prepare_one(
         states.insert(name.to_owned(), entry.decode()?);
         revisions.insert(name, entry.revision);
     }
+
     let mut transaction = Transaction::default().require(
         deployment_key(&deployment.workspace, &deployment.environment),
         revision,
@@ -273,6 +285,7 @@ fn prepare_one(
             .require(ENDED.key(&run.id), *revision)
             .remove(ENDED.key(&run.id));
     }
+
     let mut stopped = Vec::new();
     if states.is_empty()
         && deployment
@@ -285,6 +298,7 @@ fn prepare_one(
             stopped,
         });
     }
+
     let ended: RunsByScenario = ended.into_iter().map(|(run, _)| run).collect();
     let changes = advance(
         deployment,
@@ -294,6 +308,7 @@ fn prepare_one(
         ids,
         now,
     );
+
     for name in states
         .keys()
         .filter(|name| !changes.states.contains_key(*name))
@@ -313,6 +328,7 @@ fn prepare_one(
             )
             .try_put(&key, state)?;
     }
+
     for (mut run, revision) in active
         .iter()
         .filter(|(run, _)| changes.cancelled.contains(&run.id))
@@ -322,6 +338,7 @@ fn prepare_one(
         transaction = put_run(transaction.require(RUNS.key(&run.id), revision), &run);
         stopped.push(run);
     }
+
     for run in changes.runs {
         transaction = put_run(transaction, &run);
         if has_ended(&run) {
@@ -330,6 +347,7 @@ fn prepare_one(
             transaction = transaction.put(&latest_key(&run), &run.id);
         }
     }
+
     Ok(ScheduleUpdate {
         transaction,
         stopped,
@@ -348,6 +366,7 @@ pub(crate) fn describe(
         environment,
         ..
     } = deployment;
+
     let mut described = Vec::new();
     for (name, deployed) in &deployment.scenarios {
         let Some(schedule) = &deployed.schedule else {
@@ -361,6 +380,7 @@ pub(crate) fn describe(
             rule: schedule.to_string(),
             ..api::Schedule::default()
         };
+
         if let Some((state, _)) = schedule_table(workspace, environment)
             .key(&name)
             .get(barn)?
@@ -372,6 +392,7 @@ pub(crate) fn describe(
             );
             (one.paused_by, one.reason) = (state.paused_by.unwrap_or_default(), state.waits);
         }
+
         if one.late_seconds > 0 && one.reason.is_empty() {
             one.reason = trouble(barn, &one)?
                 .unwrap_or_else(|| "no run has succeeded since it was due".to_owned());

@@ -189,6 +189,7 @@ impl ScheduleState {
                 .iter_mut()
                 .for_each(|(_, interval)| interval.clear());
         }
+
         let Some(first) = self.next.filter(|next| *next <= now) else {
             return decision;
         };
@@ -198,6 +199,7 @@ impl ScheduleState {
             WAITS_FOR_ITSELF.clone_into(&mut self.waits);
             return decision;
         }
+
         let horizon = match behind {
             Some((time, writer)) if time <= first => {
                 self.waits = format!("waits for {writer}, which is paused or behind its schedule");
@@ -206,6 +208,7 @@ impl ScheduleState {
             Some((time, _)) => time - 1,
             None => now,
         };
+
         let Some(times) = schedule.trigger.times() else {
             return decision;
         };
@@ -216,6 +219,7 @@ impl ScheduleState {
             self.pass(&times, due);
             return decision;
         }
+
         if first < oldest {
             let missed = last_until(oldest - 1);
             let until = if missed == first {
@@ -230,6 +234,7 @@ impl ScheduleState {
             self.owe(first);
             self.covered = self.covered.max(missed);
         }
+
         if due >= oldest && busy == ScenarioActivity::Schedule && schedule.overlap == Overlap::Skip
         {
             decision.skipped.push(format!(
@@ -249,6 +254,7 @@ impl ScheduleState {
                 })
                 .collect();
         }
+
         self.pass(&times, due);
         decision
     }

@@ -88,6 +88,7 @@ impl Replay {
             self.count += 1;
             self.count.to_string()
         });
+
         let changes = advance(
             &self.deployment,
             std::mem::take(&mut self.states),
@@ -96,6 +97,7 @@ impl Replay {
             &mut ids,
             now,
         );
+
         self.states = changes.states;
         self.active
             .retain(|run| !changes.cancelled.contains(&run.id));

@@ -108,12 +108,14 @@ pub(super) async fn create_account(
         days,
         signing_key,
     } = request.into_inner();
+
     if !is_name(&name) || !groups.iter().all(|group| is_name(group)) {
         return Err(Status::invalid_argument(
             "names of accounts and groups have up to 200 letters, digits, `-`, `_`, `.`, `@`, `/`, `:` and `+`",
         ));
     }
     check_signing_key(&signing_key)?;
+
     let days = if days == 0 { VALID_DAYS } else { days };
     let wanted = AccountRecord {
         groups,
@@ -193,6 +195,7 @@ pub(super) async fn read_audit(
     let herd = Some(herd.as_str()).filter(|herd| !herd.is_empty());
     cluster.barn.catch_up().await?;
     let caller = caller(&request)?;
+
     match herd {
         Some(herd) => {
             if let Err(reason) = cluster.auth.decide(&caller, Permission::ReadAudit, herd)? {
@@ -214,6 +217,7 @@ pub(super) async fn read_audit(
                 .await);
         }
     }
+
     Ok(Response::new(cluster.auth.audit_report(
         herd,
         if last == 0 { RECORDS } else { last } as usize,

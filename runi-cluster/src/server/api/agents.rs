@@ -64,6 +64,7 @@ impl api::agents_server::Agents for AgentsService {
         let name = agent(&request)?;
         let cluster = &self.0;
         cluster.barn.catch_up().await?;
+
         let offer = request.into_inner();
         if offer.encoded_len() > MAX_OFFER {
             return Err(Status::invalid_argument(
@@ -76,6 +77,7 @@ impl api::agents_server::Agents for AgentsService {
             herds,
             ..offer
         };
+
         cluster.agents.disconnect(&name);
         let mut active: BTreeSet<(String, u32)> = offer
             .active
@@ -95,6 +97,7 @@ impl api::agents_server::Agents for AgentsService {
                 active.remove(&attempt);
             }
         }
+
         let cancel = |(run, number): (String, u32)| {
             let attempt = Attempt { run, number };
             Ok(Order {
@@ -102,6 +105,7 @@ impl api::agents_server::Agents for AgentsService {
             })
         };
         let cancelled: Vec<Result<Order, Status>> = active.into_iter().map(cancel).collect();
+
         let servers = order::Order::Servers(api::Servers {
             addresses: cluster.barn.servers().addresses.into_values().collect(),
         });
@@ -112,6 +116,7 @@ impl api::agents_server::Agents for AgentsService {
             .into_iter()
             .chain(cancelled),
         );
+
         let orders = first.chain(ReceiverStream::new(cluster.agents.connect(offer)));
         cluster.telemetry.note(&name, "an agent has connected");
         Ok(Response::new(orders.boxed()))
@@ -156,11 +161,13 @@ impl api::agents_server::Agents for AgentsService {
                 "a part of a log has at most {MAX_PART} bytes"
             )));
         }
+
         let table = log_table(&run.id).with_prefix(&format!("{:04}/", run.attempt));
         let last = table.rows_before(&self.0.barn, "", 1)?;
         let end = |last: &TableRow<String, Plain>| {
             Some(last.id().parse::<u64>().ok()? + last.bytes.len() as u64)
         };
+
         // Appending is idempotent, because agents retry after a lost response.
         let is_next = offset == last.first().and_then(end).unwrap_or_default();
         if is_next && offset + text.len() as u64 <= MAX_LOG {
@@ -232,6 +239,7 @@ impl api::agents_server::Agents for AgentsService {
             examples,
             output,
         } = request.into_inner();
+
         let usage = usage.unwrap_or_default();
         if record.len().max(work.len()).max(usage.encoded_len()) > MAX_RECORD {
             return Err(Status::invalid_argument(format!(
@@ -246,6 +254,7 @@ impl api::agents_server::Agents for AgentsService {
                 "the output of a job has at most {MAX_JOB} bytes"
             )));
         }
+
         let reason: String = reason.chars().take(MAX_REASON).collect();
         let state = State::try_from(state).unwrap_or_default();
         if !matches!(state, State::Succeeded | State::Failed | State::Cancelled) {
@@ -253,11 +262,13 @@ impl api::agents_server::Agents for AgentsService {
                 "a run ends as succeeded, failed or cancelled",
             ));
         }
+
         // An agent of an earlier version reports neither of them.
         let work: WorkSummary = serde_json::from_str(&work).unwrap_or_default();
         loop {
             let (mut run, revision) = self.own_run(attempt.as_ref(), &name).await?;
             run.record.clone_from(&record);
+
             let was_stopped = state == State::Cancelled && run.cancelled_by.is_empty();
             let cause = match state {
                 State::Succeeded => EndCause::Success,
@@ -272,11 +283,13 @@ impl api::agents_server::Agents for AgentsService {
                     ..usage.clone()
                 },
             );
+
             if was_stopped {
                 mark_lost(&mut run, &format!("the agent `{name}` was stopped"));
             } else {
                 change(&mut run, state, reason.clone());
             }
+
             if self
                 .0
                 .runs

@@ -63,10 +63,12 @@ pub(super) async fn apply(
         .into_inner()
         .plan
         .ok_or_else(|| Status::invalid_argument("`plan` is missing"))?;
+
     cluster.barn.catch_up().await?;
     if let Some(runs) = earlier_runs(cluster, key.as_ref(), &caller).await? {
         return Ok(Response::new(api::ApplyResponse { runs }));
     }
+
     match apply_as(cluster, &caller, plan, key, origin).await? {
         ApplyOutcome::Started(runs) => Ok(Response::new(api::ApplyResponse { runs })),
         ApplyOutcome::Waiting(reason) => Err(Status::failed_precondition(format!(
@@ -88,6 +90,7 @@ pub(crate) async fn apply_as(
         demands: Vec::new(),
         ..plan
     };
+
     require_any_role(cluster, caller, "apply plans").await?;
     let stale = || Status::failed_precondition(STALE_PLAN);
     let PlanComparison {
@@ -100,12 +103,14 @@ pub(crate) async fn apply_as(
     for (herd, permission) in &needs {
         cluster.auth.require(caller, *permission, herd).await?;
     }
+
     if current != plan {
         return Err(stale());
     }
     if plan.actions.is_empty() {
         return Ok(ApplyOutcome::Started(Vec::new()));
     }
+
     let wanted = &declared.deployment;
     let overrides = cluster
         .artifacts
@@ -115,6 +120,7 @@ pub(crate) async fn apply_as(
         overrides_key(&wanted.workspace, &wanted.environment),
         overrides,
     );
+
     let (uploader, commit) = cluster
         .artifacts
         .find(&plan.artifact)?
@@ -130,6 +136,7 @@ pub(crate) async fn apply_as(
         ApprovalStatus::Given(transaction, demands) => (transaction, demands),
         ApprovalStatus::Missing(reason) => return Ok(ApplyOutcome::Waiting(reason)),
     };
+
     let (transaction, affected) =
         scenarios_to_run(&cluster.barn, transaction, &plan, known.as_ref(), wanted)?;
     let ids = RUNS.new_ids(&cluster.barn)?;
@@ -138,12 +145,14 @@ pub(crate) async fn apply_as(
     });
     runs.iter_mut()
         .for_each(|run| run.traceparent.clone_from(&origin.traceparent));
+
     let mut transaction = write_deployment(transaction, &plan, &declared, &revisions)?;
     if let Some(known) = &known {
         transaction = deliveries::forget(&cluster.barn, transaction, known, wanted)?;
     }
     transaction = metadata::record_contracts(&cluster.barn, transaction, &declared, &caller.name)?;
     transaction = runs.iter().fold(transaction, drift::expect);
+
     let approved_by = demands
         .iter()
         .map(|demand| (demand.herd.clone(), demand.approved_by.clone()))
@@ -164,11 +173,13 @@ pub(crate) async fn apply_as(
         readers,
         &demands,
     )?;
+
     // So the first page after the change need not read the artifact again.
     cluster.catalogs.offer(&plan.artifact, declared.catalog);
     if commit_new_runs(cluster, transaction, &runs, key.as_ref()).await? {
         return Ok(ApplyOutcome::Started(runs));
     }
+
     // A concurrent retry of the same request may have won.
     earlier_runs(cluster, key.as_ref(), caller)
         .await?
@@ -193,6 +204,7 @@ fn scenarios_to_run(
         .map(|action| action.scenario.clone())
         .filter(|name| wanted.scenarios.contains_key(name))
         .collect();
+
     for (name, _) in known.into_iter().flat_map(Deployment::services) {
         let paused = paused_key(&wanted.workspace, &wanted.environment, name);
         if !wanted
@@ -209,6 +221,7 @@ fn scenarios_to_run(
             affected.remove(name);
         }
     }
+
     Ok((transaction, affected))
 }
 
@@ -224,6 +237,7 @@ fn write_deployment(
     let mut transaction = transaction
         .require(&deployment, plan.revision)
         .try_put(&deployment, wanted)?;
+
     for (name, revision) in revisions {
         let stored = match declared.herds.get(name) {
             Some(herd) => StoredHerd {
@@ -236,6 +250,7 @@ fn write_deployment(
             .require(HERDS.key(name), *revision)
             .try_put(&HERDS.key(name), &stored)?;
     }
+
     for removed in plan
         .actions
         .iter()

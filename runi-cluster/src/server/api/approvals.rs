@@ -21,6 +21,7 @@ fn effects(plan: &Plan, known: Option<&Deployment>) -> BTreeSet<(String, String)
             Kind::Remove => "removes",
             Kind::Run | Kind::Heal | Kind::Unspecified => continue,
         };
+
         let what = if action.scenario.is_empty() {
             "the herd itself".to_owned()
         } else {
@@ -34,6 +35,7 @@ fn effects(plan: &Plan, known: Option<&Deployment>) -> BTreeSet<(String, String)
         }
         effects.insert((action.herd.clone(), format!("{verb} {what}")));
     }
+
     effects
 }
 
@@ -49,6 +51,7 @@ pub(super) fn change(
     } else {
         format!(" of the commit {commit}")
     };
+
     ChangeRequest {
         workspace: plan.workspace.clone(),
         environment: plan.environment.clone(),

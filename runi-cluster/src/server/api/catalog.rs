@@ -43,6 +43,7 @@ pub(super) async fn list_datasets(
     } = request.into_inner();
     let after = position(&page_token)
         .ok_or_else(|| Status::invalid_argument("`page_token` is not from an earlier answer"))?;
+
     let CurrentCatalogs {
         built: catalogs,
         failed,
@@ -53,6 +54,7 @@ pub(super) async fn list_datasets(
             .require(&caller, Permission::ReadCatalog, &herd)
             .await?;
     }
+
     // A list that lacks a workspace must not look complete.
     for (entry, error) in failed {
         let Deployment {
@@ -77,6 +79,7 @@ pub(super) async fn list_datasets(
             }
         }
     }
+
     let (mut datasets, mut last) = (Vec::new(), String::new());
     let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
     let is_wanted = |dataset: &&Dataset| {
@@ -91,6 +94,7 @@ pub(super) async fn list_datasets(
                 .iter()
                 .for_each(|writer| written.entry(&writer.scenario).or_default().push(dataset));
         }
+
         for (name, own) in written {
             for (sink, dataset) in own
                 .into_iter()
@@ -108,6 +112,7 @@ pub(super) async fn list_datasets(
             }
         }
     }
+
     Ok(Response::new(api::ListDatasetsResponse {
         datasets,
         next_page_token: String::new(),
@@ -159,6 +164,7 @@ pub(super) async fn get_dataset(
     let caller = caller(&request)?;
     let catalogs = current_catalogs(cluster).await?;
     let (catalog, _, dataset) = known_dataset(cluster, &catalogs, &request.get_ref().id, &caller)?;
+
     let readable = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
     let is_shown = |other: &&Dataset| readable.contains(&other.herd);
     let ids = |others: &BTreeSet<usize>| {
@@ -169,6 +175,7 @@ pub(super) async fn get_dataset(
             .map(|other| other.id.clone())
             .collect()
     };
+
     let columns = dataset.columns.iter().map(|column| {
         let origins = column
             .upstream
@@ -191,6 +198,7 @@ pub(super) async fn get_dataset(
                 .collect(),
         }
     });
+
     let barn = &cluster.barn;
     Ok(Response::new(api::DatasetDetails {
         dataset: Some(deliveries::described(barn, catalog, dataset)?),
@@ -235,12 +243,14 @@ pub(super) async fn list_dataset_runs(
         page_size: size,
         page_token,
     } = request.into_inner();
+
     let catalogs = current_catalogs(cluster).await?;
     let (catalog, _, dataset) = known_dataset(cluster, &catalogs, &id, &caller)?;
     cluster
         .auth
         .require(&caller, Permission::ReadRuns, &dataset.herd)
         .await?;
+
     let size = page_size(size);
     let mut runs = metadata::runs(&cluster.barn, catalog, dataset, &page_token, size + 1)?;
     let has_more = runs.len() > size;
@@ -288,6 +298,7 @@ async fn change_annotation(
         .auth
         .require(caller, Permission::WriteAnnotations, &dataset.herd)
         .await?;
+
     let action = format!(
         "{} the annotation `{name}` of `{}`",
         if text.is_some() { "set" } else { "removed" },

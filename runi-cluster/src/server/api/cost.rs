@@ -58,6 +58,7 @@ fn lines(
     };
     let (has_scenarios, has_datasets) =
         (request.by() != Level::Herd, request.by() == Level::Dataset);
+
     'days: while let entries @ [.., last] = USED.rows_after(barn, &after, PAGE)?.as_slice() {
         last.id().clone_into(&mut after);
         for entry in entries {
@@ -65,6 +66,7 @@ fn lines(
             if day > request.to.as_str() {
                 break 'days;
             }
+
             let DailyUsage {
                 scenario,
                 domain,
@@ -73,6 +75,7 @@ fn lines(
             if !is_wanted(&scenario) {
                 continue;
             }
+
             for (place, amounts) in datasets {
                 let [workspace, environment, name, domain] = [
                     &scenario.workspace,
@@ -89,18 +92,21 @@ fn lines(
                     name,
                     named(has_datasets, &place),
                 ];
+
                 let (last_domain, sum, cost) = sums.entry(names).or_default();
                 *last_domain = domain;
                 sum.add(amounts);
                 *cost += prices.cost(day, amounts);
             }
         }
+
         if sums.len() > MAX_LINES {
             return Err(Status::invalid_argument(format!(
                 "the report has more than {MAX_LINES} lines; choose one herd, or fewer days"
             )));
         }
     }
+
     let line = |([day, herd, workspace, environment, scenario, dataset], (domain, sum, cost)): (
         CostLineKey,
         (String, UsageAmounts, f64),
@@ -136,6 +142,7 @@ fn report(
 ) -> Result<api::CostReport, Status> {
     let barn = &cluster.barn;
     let (declared, (prices, _)) = (declared_herds(barn)?, PriceList::read(barn)?);
+
     let mut known: BTreeMap<String, bool> = BTreeMap::new();
     let mut is_readable = |herd: &str| {
         let can = || {
@@ -144,6 +151,7 @@ fn report(
         };
         *known.entry(herd.to_owned()).or_insert_with(can)
     };
+
     let budgets = budgets(
         barn,
         declared.values().filter(|herd| is_readable(&herd.name)),
@@ -155,6 +163,7 @@ fn report(
             && is_readable(&scenario.herd)
     };
     let lines = lines(barn, &request, &prices, is_wanted)?;
+
     let cluster = cluster.auth.issuer()?;
     Ok(api::CostReport {
         from: request.from,
@@ -185,6 +194,7 @@ pub(super) async fn get_cost(
             request.from, request.to
         )));
     }
+
     cluster.barn.catch_up().await?;
     if !request.herd.is_empty() {
         cluster
@@ -192,6 +202,7 @@ pub(super) async fn get_cost(
             .require(&caller, Permission::ReadCost, &request.herd)
             .await?;
     }
+
     let cluster = cluster.clone();
     blocking(move || report(&cluster, &caller, request))
         .await
@@ -219,6 +230,7 @@ pub(super) async fn set_prices(
         read,
         written,
     } = given.clone();
+
     if currency.len() != 3 || !currency.bytes().all(|letter| letter.is_ascii_uppercase()) {
         return Err(Status::invalid_argument(
             "`currency` must be three capital letters, such as `EUR`",
@@ -232,6 +244,7 @@ pub(super) async fn set_prices(
             "a price must be a number from 0 to {MAX_PRICE:e}"
         )));
     }
+
     cluster.barn.catch_up().await?;
     let (mut list, revision) = PriceList::read(&cluster.barn)?;
     list.since.retain(|first, _| *first < from);
@@ -247,6 +260,7 @@ pub(super) async fn set_prices(
         );
         return Err(Status::failed_precondition(message));
     }
+
     let action = format!(
         "set the prices from {from} on, in {currency}: cpu {cpu}, memory {memory}, read {read}, written {written}"
     );
@@ -260,6 +274,7 @@ pub(super) async fn set_prices(
         },
     );
     list.currency = currency;
+
     let transaction = Transaction::default()
         .require(PRICES, revision)
         .try_put(&PRICES, &list)?;

@@ -86,6 +86,7 @@ pub(super) async fn require_reader(
             Err(reason) => denial = Some(reason),
         }
     }
+
     match denial {
         Some(reason) => Err(cluster
             .auth
@@ -109,12 +110,14 @@ pub(super) async fn list_releases(
         environment,
     } = request.into_inner();
     let environment = or_default(environment);
+
     cluster.barn.catch_up().await?;
     let known = deployment_key(&workspace, &environment).get(&cluster.barn)?;
     let Some((deployment, _)) = known else {
         return Ok(Response::new(api::ListReleasesResponse::default()));
     };
     require_reader(cluster, &caller, &deployment).await?;
+
     let entries =
         release_table(&workspace, &environment).rows_before(&cluster.barn, "", MAX_RELEASES)?;
     let releases = entries.iter().map(|entry| {
@@ -140,6 +143,7 @@ pub(super) async fn list_scenarios(
     let workspace = request.into_inner().workspace;
     let barn = &cluster.barn;
     barn.catch_up().await?;
+
     let mut scenarios = Vec::new();
     for deployment in DEPLOYMENTS.values(barn)? {
         if !workspace.is_empty() && deployment.workspace != workspace {
@@ -149,6 +153,7 @@ pub(super) async fn list_scenarios(
             if !is_allowed(cluster, &caller, Permission::ReadRuns, &deployed.herd)? {
                 continue;
             }
+
             let (last_run, _) =
                 latest_run(barn, &deployment.workspace, &deployment.environment, name)?;
             let service = deployed
@@ -169,6 +174,7 @@ pub(super) async fn list_scenarios(
             });
         }
     }
+
     Ok(Response::new(api::ListScenariosResponse { scenarios }))
 }
 

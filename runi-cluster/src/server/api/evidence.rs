@@ -19,6 +19,7 @@ pub(super) async fn collect_evidence(
         herd,
         personal_data,
     } = request.into_inner();
+
     let [start, end] = [start, end].map(|time| SystemTime::try_from(time?).ok());
     let period = start
         .zip(end)
@@ -26,6 +27,7 @@ pub(super) async fn collect_evidence(
         .filter(|period| !period.is_empty());
     let period = period
         .ok_or_else(|| Status::invalid_argument("the period needs a start, and an end after it"))?;
+
     cluster.barn.catch_up().await?;
     let herd = Some(herd).filter(|herd| !herd.is_empty());
     match &herd {
@@ -44,6 +46,7 @@ pub(super) async fn collect_evidence(
                 .await);
         }
     }
+
     Ok(Response::new(
         gather_evidence(
             cluster,

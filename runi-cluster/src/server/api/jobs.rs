@@ -38,6 +38,7 @@ pub(super) async fn start_job(
     // The request hash is stored, and an unkeyed one would reveal the data subject to brute force.
     let key = IdempotencyKey::of(&request, &caller)
         .map(|key| key.with_content(cluster.vault.request_hash(&asked.encode_to_vec())));
+
     let job = asked.job();
     let permission = permission(job)
         .ok_or_else(|| Status::invalid_argument("a job needs either `erasure` or `replay`"))?;
@@ -47,6 +48,7 @@ pub(super) async fn start_job(
             MAX_JOB >> 20
         )));
     }
+
     cluster.barn.catch_up().await?;
     let earlier = async || {
         Ok::<_, Status>(
@@ -58,6 +60,7 @@ pub(super) async fn start_job(
     if let Some(run) = earlier().await? {
         return Ok(Response::new(run));
     }
+
     let (workspace, environment) = (&asked.workspace, or_default(asked.environment.clone()));
     let deployed = deployment_key(workspace, &environment);
     let unknown = || not_deployed(workspace, &environment);
@@ -91,6 +94,7 @@ pub(super) async fn start_job(
         ),
     };
     cluster.auth.require(&caller, permission, &herd).await?;
+
     let wanted = Run {
         herd,
         scenario: scenario.to_owned(),
@@ -104,6 +108,7 @@ pub(super) async fn start_job(
         traceparent,
         ..new_run(id, &deployment, scenario, &needed, &caller.name, None)
     };
+
     let transaction = cluster.runs.with_job(
         Transaction::default().require(&deployed, revision),
         &run,
@@ -119,6 +124,7 @@ pub(super) async fn start_job(
     {
         return Ok(Response::new(run));
     }
+
     // A concurrent retry of the same request may have won.
     earlier()
         .await?
@@ -145,6 +151,7 @@ async fn herd_to_erase(
     {
         return Ok((*herd).clone());
     }
+
     require_reader(cluster, caller, deployment).await?;
     let (workspace, names) = (
         &deployment.workspace,

@@ -16,6 +16,7 @@ pub(super) async fn get_status(
 ) -> RpcResult<api::Status> {
     let caller = caller(&request)?;
     let servers = cluster.barn.servers();
+
     // A new leader also lists the nodes that it has not heard of.
     let mut used: BTreeMap<_, _> = cluster
         .membership
@@ -32,6 +33,7 @@ pub(super) async fn get_status(
         total.cpu_milli += limits.cpu_milli;
         total.memory += limits.memory;
     }
+
     let names = cluster.membership.server_names()?;
     let full = cluster.barn.full_servers();
     let server = |(id, address): (u64, String)| api::Server {
@@ -42,6 +44,7 @@ pub(super) async fn get_status(
         connected: servers.connected.contains(&id),
         disk_full: full.contains(&id),
     };
+
     Ok(Response::new(api::Status {
         autoscaler: if caller.is_admin {
             crate::scheduling::autoscaler::describe(&cluster.barn)?

@@ -43,6 +43,7 @@ fn checked(wanted: Option<Override>, by: &str) -> Result<Override, Status> {
             "a name, a value and a reason are each one line of at most {MAX_TEXT} bytes"
         )));
     }
+
     let (now, seconds) = (SystemTime::now(), wanted.until.unwrap_or_default().seconds);
     if seconds <= Timestamp::from(now).seconds
         || seconds > Timestamp::from(now + DAY * MAX_DAYS).seconds
@@ -51,6 +52,7 @@ fn checked(wanted: Option<Override>, by: &str) -> Result<Override, Status> {
             "an override has to end in the future, and within {MAX_DAYS} days"
         )));
     }
+
     Ok(Override {
         until: Some(Timestamp { seconds, nanos: 0 }),
         by: by.to_owned(),
@@ -95,6 +97,7 @@ async fn require_developer(
             .iter()
             .find(|herd| is_allowed(cluster, caller, permission, herd).unwrap_or(false))
     };
+
     match first(Permission::ApplyScenarios).or_else(|| first(Permission::ReadRuns)) {
         Some(herd) => {
             cluster
@@ -159,6 +162,7 @@ async fn affected_herds(
             .filter(|(name, deployed)| after.scenarios.get(*name) != Some(*deployed));
         return Ok(changed.map(|(_, deployed)| deployed.herd.clone()).collect());
     }
+
     let deployed = deployment.scenarios.get(&new.scenario);
     let deployed = deployed.filter(|deployed| {
         is_allowed(cluster, caller, Permission::ReadRuns, &deployed.herd).unwrap_or(false)
@@ -169,6 +173,7 @@ async fn affected_herds(
             new.scenario
         ))
     })?;
+
     let herd = find_herd(&cluster.barn, &deployed.herd)?;
     check_limits(
         deployed,
@@ -190,6 +195,7 @@ pub(super) async fn set_override(
         r#override,
     } = request.into_inner();
     let (environment, mut new) = (or_default(environment), checked(r#override, &caller.name)?);
+
     cluster.barn.catch_up().await?;
     let deployed = deployment_key(&workspace, &environment);
     let missing = || not_deployed(&workspace, &environment);
@@ -198,6 +204,7 @@ pub(super) async fn set_override(
         .filter(|(deployment, _)| !deployment.scenarios.is_empty())
         .ok_or_else(missing)?;
     require_developer(cluster, &caller, &deployment).await?;
+
     let (mut overrides, listed) = active(&cluster.barn, &workspace, &environment)?;
     let replaced = overrides
         .iter()
@@ -211,6 +218,7 @@ pub(super) async fn set_override(
             new.name
         )));
     }
+
     new.herds = herds.iter().cloned().collect();
     // The herds of the earlier value lose it.
     herds.extend(replaced.iter().flat_map(|replaced| replaced.herds.clone()));
@@ -220,10 +228,12 @@ pub(super) async fn set_override(
             .require(&caller, Permission::ApplyScenarios, herd)
             .await?;
     }
+
     // The same request may come twice, and the first one has used up the approvals.
     if replaced.as_ref() == Some(&new) {
         return Ok(Response::new(new));
     }
+
     overrides.push(new.clone());
     if new.scenario.is_empty() {
         cluster
@@ -232,6 +242,7 @@ pub(super) async fn set_override(
             .await
             .map_err(|error| redact_error(cluster, error, &deployment, &caller))?;
     }
+
     let Deployment {
         workspace,
         environment,
@@ -259,6 +270,7 @@ pub(super) async fn set_override(
         title,
         effects,
     };
+
     let transaction = Transaction::default()
         .require(deployed, revision)
         .require(&key, listed);
@@ -275,6 +287,7 @@ pub(super) async fn set_override(
             )));
         }
     };
+
     let transaction =
         record_approved(transaction, herds, &demands, &caller.name, &action, &detail)?;
     if cluster.barn.commit(transaction).await?.committed {
@@ -320,6 +333,7 @@ pub(super) async fn remove_override(
         }
         .key(),
     );
+
     cluster.barn.catch_up().await?;
     let (mut overrides, revision) = active(&cluster.barn, &workspace, &environment)?;
     let is_shown = visible_overrides(cluster, &workspace, &environment, &caller)?
@@ -333,12 +347,14 @@ pub(super) async fn remove_override(
             "`{name}` has no override; `runi cluster config list` shows all"
         ))
     })?);
+
     for herd in &removed.herds {
         cluster
             .auth
             .require(&caller, Permission::ApplyScenarios, herd)
             .await?;
     }
+
     let key = overrides_key(&workspace, &environment);
     let deployed = deployment_key(&workspace, &environment);
     let found = deployed.get(&cluster.barn)?;
@@ -358,6 +374,7 @@ pub(super) async fn remove_override(
                 )
             })?;
     }
+
     let transaction =
         Transaction::default().require(deployed, found.map_or(0, |(_, revision)| revision));
     let transaction = transaction
@@ -372,6 +389,7 @@ pub(super) async fn remove_override(
         &action,
         "",
     )?;
+
     if cluster.barn.commit(transaction).await?.committed {
         Ok(Response::new(removed))
     } else {

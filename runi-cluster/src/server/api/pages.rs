@@ -48,6 +48,7 @@ pub(super) async fn get_page(
 ) -> RpcResult<api::Page> {
     let caller = caller(&request)?;
     let api::GetPageRequest { name, query } = request.into_inner();
+
     let catalogs = current_catalogs(cluster).await?;
     let datasets = herds_with(cluster, &caller, Permission::ReadCatalog, &catalogs)?;
     if datasets.is_empty() && !cluster.auth.has_any_role(&caller)? {
@@ -60,6 +61,7 @@ pub(super) async fn get_page(
             html: pages::notice("There is nothing that you may see", &text),
         }));
     }
+
     let runs = herds_with(cluster, &caller, Permission::ReadRuns, &catalogs)?;
     let view = DashboardView {
         cluster: cluster.clone(),
@@ -68,6 +70,7 @@ pub(super) async fn get_page(
         datasets,
         runs,
     };
+
     let runtime = tokio::runtime::Handle::current();
     // Rendering a large catalog would block the runtime.
     blocking(move || runtime.block_on(view.page(&name, &query)))
@@ -149,6 +152,7 @@ impl DashboardView {
                         true => metadata::examples(&cluster.barn, &run)?,
                         false => Vec::new(),
                     };
+
                 // With other values, it may have written other locations than those to which the
                 // catalog would link.
                 let now =
@@ -201,6 +205,7 @@ impl DashboardView {
                 .as_ref()
                 .is_some_and(|last| !self.runs.contains(&last.herd));
         }
+
         let now = seconds_now();
         for catalog in &self.catalogs {
             let states =
@@ -251,6 +256,7 @@ impl DashboardView {
             known_dataset(&self.cluster, &self.catalogs, id, &self.caller)?;
         let (outcomes, unknown) = (self.outcomes()?, RunOutcomes::default());
         let outcome = |dataset: &Dataset| outcomes.get(dataset.id.as_str()).unwrap_or(&unknown);
+
         let runs = if self.runs.contains(&dataset.herd) {
             RUNS_OF_DATASET
         } else {
@@ -261,6 +267,7 @@ impl DashboardView {
             versions: metadata::contracts(barn, id)?,
             annotations: metadata::annotations(barn, id)?.0,
         };
+
         let row = DatasetRow {
             catalog,
             dataset,
@@ -287,6 +294,7 @@ impl DashboardView {
                 )
             })
             .collect();
+
         for StoredHerd { herd, .. } in HERDS.values(barn)? {
             if is_allowed(
                 &self.cluster,
@@ -320,6 +328,7 @@ impl DashboardView {
                 );
             }
         }
+
         for (run, _) in active_runs(barn)? {
             let Some(row) = rows.get_mut(&run.herd) else {
                 continue;
@@ -334,6 +343,7 @@ impl DashboardView {
                 row.waiting += 1;
             }
         }
+
         Ok(rows.into_values().collect())
     }
 }

@@ -42,6 +42,7 @@ pub(crate) async fn make_plan(
         keep_drift,
     } = request.into_inner();
     let environment = or_default(environment);
+
     cluster.barn.catch_up().await?;
     if let Some((deployment, plan)) =
         plan_if_unchanged(cluster, &artifact, &environment, keep_drift)?
@@ -49,6 +50,7 @@ pub(crate) async fn make_plan(
         require_reader(cluster, &caller, &deployment).await?;
         return redact_plan(cluster, plan, &deployment, &caller);
     }
+
     let PlanComparison {
         declared,
         known,
@@ -56,11 +58,13 @@ pub(crate) async fn make_plan(
         ..
     } = compare(cluster, &artifact, &environment, keep_drift).await?;
     require_reader(cluster, &caller, &declared.deployment).await?;
+
     // Anybody can give a workspace the name of another one, and the plan lists what this one has.
     let key = deployment_key(&declared.deployment.workspace, &environment);
     if let Some((stored, _)) = key.get(&cluster.barn)? {
         require_reader(cluster, &caller, &stored).await?;
     }
+
     cluster
         .artifacts
         .check_overrides(&declared.deployment, known.as_ref())
@@ -87,6 +91,7 @@ pub(super) async fn compare(
     let declared = declared.ok_or_else(|| {
         Status::not_found(format!("the workspace has no environment `{environment}`"))
     })?;
+
     let wanted = &declared.deployment;
     if let Some(reason) = wanted
         .foreign_secret()
@@ -94,6 +99,7 @@ pub(super) async fn compare(
     {
         return Err(Status::failed_precondition(reason));
     }
+
     let known = deployment_key(&wanted.workspace, environment).get(&cluster.barn)?;
     let (known, revision) = known.map_or((None, 0), |(known, revision)| (Some(known), revision));
     if let Some(reason) = known
@@ -102,10 +108,12 @@ pub(super) async fn compare(
     {
         return Err(Status::failed_precondition(reason));
     }
+
     let mut plan = scenario_plan(cluster, wanted, known.as_ref(), revision, keep_drift)?;
     let mut revisions = BTreeMap::new();
     plan.actions
         .extend(herd_actions(cluster, &declared, &mut revisions)?);
+
     // Whoever moves a scenario to another herd needs the consent of both.
     let moved = known
         .iter()
@@ -130,6 +138,7 @@ pub(super) async fn compare(
         .map(|action| (action.herd.clone(), needed(action)))
         .chain(moved)
         .collect();
+
     Ok(PlanComparison {
         declared,
         known,
@@ -172,12 +181,14 @@ fn plan_if_unchanged(
         .iter()
         .map(read)
         .collect::<Result<Vec<_>, BarnError>>()?;
+
     let own = deployments
         .iter()
         .find(|(known, _)| known.artifact == artifact && known.environment == environment);
     let Some((known, revision)) = own else {
         return Ok(None);
     };
+
     // All environments share the herds, and other artifacts may have changed them.
     if deployments
         .iter()
@@ -185,6 +196,7 @@ fn plan_if_unchanged(
     {
         return Ok(None);
     }
+
     Ok(Some((
         known.clone(),
         scenario_plan(cluster, known, Some(known), *revision, keep_drift)?,
@@ -204,6 +216,7 @@ fn herd_actions(
             name.clone(),
             known.as_ref().map_or(0, |(_, revision)| *revision),
         );
+
         let kind = match known.map(|(known, _)| known) {
             None => Kind::Add,
             Some(known) if known.workspace != declared.deployment.workspace => {
@@ -222,6 +235,7 @@ fn herd_actions(
             herd: name.clone(),
         });
     }
+
     for (herd, revision) in undeclared_herds(&cluster.barn, declared)? {
         revisions.insert(herd.clone(), revision);
         actions.push(Action {

@@ -67,6 +67,7 @@ fn herds_of_workspace(
         .filter(is_own)
         .map(|stored| stored.herd.name)
         .collect();
+
     // Scenarios can be in a herd that no file declares.
     let deployment = deployment_key(workspace, environment).get(&cluster.barn)?;
     herds.extend(
@@ -75,6 +76,7 @@ fn herds_of_workspace(
             .flat_map(|(deployment, _)| deployment.scenarios.into_values())
             .map(|deployed| deployed.herd),
     );
+
     Ok(if herds.is_empty() {
         BTreeSet::from([slug(workspace)])
     } else {
@@ -130,6 +132,7 @@ fn check_account_and_secret(cluster: &Cluster, repository: &Repository) -> Resul
         }
         Some(_) => {}
     }
+
     // The text is not repeated, because it may be the password itself.
     let (herd, name) = secret.split_once('/').unwrap_or_default();
     if !secret.is_empty() && secret_key(herd, name).row(&cluster.barn)?.is_none() {
@@ -149,6 +152,7 @@ pub(super) async fn add_repository(
         .into_inner()
         .repository
         .ok_or_else(|| Status::invalid_argument("`repository` is missing"))?;
+
     let repository = Repository {
         environment: or_default(wanted.environment),
         account: if wanted.account.is_empty() {
@@ -168,9 +172,11 @@ pub(super) async fn add_repository(
         progress: Some(Progress::default()),
         ..wanted
     };
+
     check_settings(&repository).map_err(invalid_argument)?;
     cluster.barn.catch_up().await?;
     check_account_and_secret(cluster, &repository)?;
+
     let key = repository_key(&repository.workspace, &repository.environment);
     let transaction = Transaction::default()
         .require(&key, 0)
@@ -185,6 +191,7 @@ pub(super) async fn add_repository(
         .barn
         .commit(record_for(herds, transaction, &caller.name, action)?)
         .await?;
+
     // The same request may come twice.
     let settings = |one: &Repository| {
         (
@@ -241,10 +248,12 @@ pub(super) async fn sync_repository(
     let (key, missing) = (repository_key(&workspace, &environment), || {
         missing(&workspace, &environment)
     });
+
     cluster.barn.catch_up().await?;
     loop {
         let (mut repository, revision) = key.get(&cluster.barn)?.ok_or_else(missing)?;
         visible_repository(cluster, repository.clone(), &caller)?.ok_or_else(missing)?;
+
         // A request also undoes a rollback. What lifts a guard can change the herds, too.
         let herds = herds_of_workspace(cluster, &repository)?;
         for herd in &herds {
@@ -259,6 +268,7 @@ pub(super) async fn sync_repository(
                     .await?;
             }
         }
+
         let mut action = format!("asked to apply {}", described(&repository));
         let head = repository.progress.clone().unwrap_or_default().head;
         for (named, allowed, phrase) in [
@@ -280,6 +290,7 @@ pub(super) async fn sync_repository(
                 ", and let the commit {head} {phrase} what was applied"
             ));
         }
+
         repository.requests += 1;
         let transaction = Transaction::default()
             .require(&key, revision)
@@ -304,11 +315,13 @@ pub(super) async fn remove_repository(
     } = request.into_inner();
     let environment = or_default(environment);
     let key = repository_key(&workspace, &environment);
+
     cluster.barn.catch_up().await?;
     loop {
         let (repository, revision) = key
             .get(&cluster.barn)?
             .ok_or_else(|| missing(&workspace, &environment))?;
+
         let (herds, action) = (
             herds_of_workspace(cluster, &repository)?,
             format!("stopped following {}", described(&repository)),

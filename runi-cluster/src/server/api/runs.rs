@@ -126,6 +126,7 @@ pub(super) async fn earlier_runs(
             "another request had the same `{IDEMPOTENCY_KEY}`; choose a new one"
         )));
     }
+
     let run = |id: &String| {
         RUNS.get(&cluster.barn, id)
             .map(|run| run.map(|(run, _)| run))
@@ -142,6 +143,7 @@ pub(super) async fn earlier_runs(
             .require(caller, Permission::ReadRuns, herd)
             .await?;
     }
+
     let now = SystemTime::now();
     // Renew at most hourly, so that retries rarely write. A failed renewal does not affect the
     // response.
@@ -173,6 +175,7 @@ pub(super) async fn commit_new_runs(
             transaction = transaction.put(&latest_key(run), &run.id);
         }
     }
+
     if let Some(IdempotencyKey { key, content }) = request {
         let runs = runs.iter().map(|run| run.id.clone()).collect();
         let answered = IdempotencyRecord {
@@ -183,6 +186,7 @@ pub(super) async fn commit_new_runs(
         transaction = transaction.require(key, 0).try_put(&key, &answered)?;
         transaction = transaction.grant(&answered.lease, SystemTime::now() + DAY, [key]);
     }
+
     Ok(cluster.barn.commit(transaction).await?.committed)
 }
 
@@ -204,14 +208,17 @@ pub(super) async fn start_runs(
     } = request.into_inner();
     let backfill = Backfill::of(&start, &end, again).map_err(invalid_argument)?;
     let environment = or_default(environment);
+
     cluster.barn.catch_up().await?;
     if let Some(runs) = earlier_runs(cluster, key.as_ref(), &caller).await? {
         return Ok(Response::new(api::StartRunsResponse { runs }));
     }
+
     let deployed = deployment_key(&workspace, &environment);
     let (deployment, revision) = deployed
         .get(&cluster.barn)?
         .ok_or_else(|| not_deployed(&workspace, &environment))?;
+
     let named = || {
         scenarios
             .iter()
@@ -226,6 +233,7 @@ pub(super) async fn start_runs(
         require_reader(cluster, &caller, &deployment).await?;
         return Ok(Response::new(api::StartRunsResponse::default()));
     }
+
     let mut declared = BTreeMap::new();
     for &herd in &herds {
         cluster
@@ -236,6 +244,7 @@ pub(super) async fn start_runs(
             declared.insert(herd.clone(), stored.herd);
         }
     }
+
     let ids = RUNS.new_ids(&cluster.barn)?;
     let mut runs = match &backfill {
         Some(backfill) => backfill
@@ -245,6 +254,7 @@ pub(super) async fn start_runs(
             declared.get(herd)
         }),
     };
+
     let during = backfill
         .map(|backfill| format!(" {backfill}"))
         .unwrap_or_default();
@@ -257,6 +267,7 @@ pub(super) async fn start_runs(
         run.traceparent.clone_from(&parent);
         run.accept_gaps = accept_gaps && named().any(|name| name == run.scenario);
     }
+
     let transaction = Transaction::default().require(&deployed, revision);
     let transaction = audit_start(transaction, &deployment, &runs, &during, &caller)?;
     if commit_new_runs(cluster, transaction, &runs, key.as_ref()).await? {
@@ -287,6 +298,7 @@ pub(super) async fn list_runs(
             "`page_token` is not from an earlier answer",
         ));
     }
+
     let size = self::page_size(page_size);
     cluster.barn.catch_up().await?;
     let is_wanted = |run: &Run| {
@@ -296,6 +308,7 @@ pub(super) async fn list_runs(
     let revision = cluster.barn.revision()?;
     let (mut runs, mut before) = (Vec::new(), page_token);
     let mut readable: BTreeMap<String, bool> = BTreeMap::new();
+
     loop {
         let entries = RUNS.rows_before(&cluster.barn, &before, MAX_PAGE)?;
         for entry in &entries {
@@ -318,6 +331,7 @@ pub(super) async fn list_runs(
             }
             entry.id().clone_into(&mut before);
         }
+
         if entries.len() < MAX_PAGE {
             return Ok(Response::new(api::ListRunsResponse {
                 runs,
@@ -337,12 +351,14 @@ pub(super) async fn watch_runs(
         workspace,
         revision,
     } = request.into_inner();
+
     cluster.barn.catch_up().await?;
     let start = if revision == 0 {
         cluster.barn.revision()?
     } else {
         revision
     };
+
     let (cluster, begin) = (cluster.clone(), Instant::now());
     let parts = stream::try_unfold(
         (cluster.barn.revisions(), start),
@@ -357,12 +373,14 @@ pub(super) async fn watch_runs(
                             "another server leads now, or the call has taken an hour; begin again",
                         ));
                     }
+
                     let caller = cluster.auth.authenticate(&token)?;
                     let changes = cluster.barn.changes(after, RUNS.prefix());
                     let changes = changes.ok_or_else(|| {
                         Status::out_of_range("these changes are forgotten; list the runs again")
                     })?;
                     after = changes.last().map_or(after, |last| last.revision).max(now);
+
                     let mut runs = Vec::new();
                     for KeyEvent {
                         revision, value, ..
@@ -383,6 +401,7 @@ pub(super) async fn watch_runs(
                             });
                         }
                     }
+
                     // Several runs can share a revision. A client that resumes in the middle must
                     // receive the rest.
                     let last_ones: Vec<bool> = (1..=runs.len())
@@ -394,6 +413,7 @@ pub(super) async fn watch_runs(
                     for (run, is_last) in runs.iter_mut().zip(last_ones) {
                         run.revision -= u64::from(!is_last);
                     }
+
                     if !runs.is_empty() {
                         return Ok(Some((
                             stream::iter(runs.into_iter().map(Ok)),
@@ -426,6 +446,7 @@ pub(super) async fn explain_run(
     let caller = caller(&request)?;
     cluster.barn.catch_up().await?;
     let (run, _) = known_run(cluster, &request.into_inner().id, &caller)?;
+
     let barn = cluster.barn.clone();
     // A round can have thousands of runs.
     let repeat = move || {
@@ -452,11 +473,13 @@ pub(super) async fn cancel_run(
     let caller = caller(&request)?;
     let id = request.into_inner().id;
     cluster.barn.catch_up().await?;
+
     loop {
         let (mut run, revision) = known_run(cluster, &id, &caller)?;
         if has_ended(&run) || !run.cancelled_by.is_empty() {
             return Ok(Response::new(run));
         }
+
         // Whoever may only run scenarios must not stop an erasure.
         let of_job = super::jobs::permission(run.job())
             .filter(|_| !run.job().is_preview() || run.started_by == caller.name);
@@ -464,6 +487,7 @@ pub(super) async fn cancel_run(
             .auth
             .require(&caller, of_job.unwrap_or(Permission::CancelRuns), &run.herd)
             .await?;
+
         if run.following.is_some() {
             let name = &run.scenario;
             let next = format!(
@@ -473,6 +497,7 @@ pub(super) async fn cancel_run(
                 "`{name}` is a stream, which the cluster would start again; {next}"
             )));
         }
+
         cancel(&mut run, &caller.name);
         let transaction = put_run(
             Transaction::default().require(RUNS.key(&run.id), revision),
@@ -483,6 +508,7 @@ pub(super) async fn cancel_run(
         if has_ended(&run) && run.job().is_some() {
             transaction = cluster.runs.end_job(transaction, &run, None)?;
         }
+
         if cluster
             .runs
             .commit_run(transaction, &run, WorkSummary::default())
@@ -511,6 +537,7 @@ pub(super) async fn read_log(
             &known_run(cluster, &id, &caller)?.0.herd,
         )
         .await?;
+
     let (cluster, begin) = (cluster.clone(), Instant::now());
     let parts = stream::try_unfold(
         (cluster.barn.revisions(), String::new(), false),
@@ -527,6 +554,7 @@ pub(super) async fn read_log(
                             "the call has taken an hour; begin again",
                         ));
                     }
+
                     // The state comes first. What is printed after it was read comes with the next
                     // part.
                     let caller = cluster.auth.authenticate(&token)?;
@@ -535,6 +563,7 @@ pub(super) async fn read_log(
                         .auth
                         .require(&caller, Permission::ReadLogs, &run.herd)
                         .await?;
+
                     let has_ended = !follow || has_ended(&run);
                     let entries = log_table(&id).rows_after(&cluster.barn, &after, LOG_PARTS)?;
                     let is_last = has_ended && entries.len() < LOG_PARTS;
@@ -548,6 +577,7 @@ pub(super) async fn read_log(
                             (revisions, last.id().to_owned(), is_last),
                         )));
                     }
+
                     if is_last || revisions.changed().await.is_err() {
                         return Ok(None);
                     }
@@ -572,6 +602,7 @@ fn select_scenarios(
             .iter()
             .map(|name| name.strip_suffix('+').unwrap_or(name))
     };
+
     if let Some(unknown) = named().find(|name| !deployment.scenarios.contains_key(*name)) {
         let visible = deployment.scenarios.iter().filter(|(_, known)| {
             is_allowed(cluster, &caller, Permission::ReadRuns, &known.herd).unwrap_or(false)
@@ -582,6 +613,7 @@ fn select_scenarios(
             "`{workspace}` has no scenario `{unknown}`{near}"
         )));
     }
+
     let mut chosen = deployment.with_downstream(
         scenarios
             .iter()
@@ -593,6 +625,7 @@ fn select_scenarios(
     if scenarios.is_empty() {
         chosen.extend(deployment.scenarios.keys().cloned());
     }
+
     // A stream that nobody has named continues as it is.
     for (name, _) in deployment
         .services()
@@ -623,6 +656,7 @@ fn audit_start(
             Vec::from_iter(names).join(", ")
         )
     };
+
     // A herd must not learn which scenarios the others have.
     let readers = herds
         .iter()

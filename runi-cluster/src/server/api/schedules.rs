@@ -24,6 +24,7 @@ pub(super) async fn list_schedules(
     let workspace = request.into_inner().workspace;
     let barn = &cluster.barn;
     barn.catch_up().await?;
+
     let mut schedules = Vec::new();
     for deployment in DEPLOYMENTS.values(barn)? {
         if workspace.is_empty() || deployment.workspace == workspace {
@@ -31,6 +32,7 @@ pub(super) async fn list_schedules(
             schedules.extend(streams::describe(barn, &deployment)?);
         }
     }
+
     for herd in schedules
         .iter()
         .map(|schedule| schedule.herd.clone())
@@ -56,6 +58,7 @@ pub(super) async fn pause_schedules(
     } = request.into_inner();
     let (environment, barn) = (or_default(environment), &cluster.barn);
     let key = deployment_key(&workspace, &environment);
+
     // The leader may change the state of a schedule at the same time.
     loop {
         barn.catch_up().await?;
@@ -65,6 +68,7 @@ pub(super) async fn pause_schedules(
             ))
         };
         let (deployment, revision) = key.get(barn)?.ok_or_else(missing)?;
+
         let mut chosen = BTreeMap::new();
         for (name, deployed) in &deployment.scenarios {
             if (deployed.schedule.is_some() || deployed.is_service())
@@ -73,6 +77,7 @@ pub(super) async fn pause_schedules(
                 chosen.insert(name, deployed);
             }
         }
+
         if let Some(unknown) = scenarios.iter().find(|name| !chosen.contains_key(name)) {
             let near = nearest(unknown, chosen.keys().copied());
             let next = near.map_or_else(
@@ -87,6 +92,7 @@ pub(super) async fn pause_schedules(
             return Err(missing());
         }
         chosen.retain(|name, _| scenarios.is_empty() || scenarios.contains(name));
+
         let mut transaction = Transaction::default().require(&key, revision);
         let mut changed: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
         for (name, deployed) in &chosen {
@@ -106,6 +112,7 @@ pub(super) async fn pause_schedules(
                 }
                 continue;
             };
+
             let key = schedule_table(&workspace, &environment).key(&name);
             let known = key.get(barn)?;
             let (mut state, revision) = known.unwrap_or_else(|| {
@@ -120,6 +127,7 @@ pub(super) async fn pause_schedules(
                 changed.entry(&deployed.herd).or_default().push(name);
             }
         }
+
         let verb = if resume { "resumed" } else { "paused" };
         let action = |names: &[&str]| {
             format!(
@@ -134,6 +142,7 @@ pub(super) async fn pause_schedules(
             .collect();
         let all: Vec<&str> = changed.into_values().flatten().collect();
         let transaction = record_for(readers, transaction, &caller.name, action(&all))?;
+
         if all.is_empty() || barn.commit(transaction).await?.committed {
             let mut schedules = describe(barn, &deployment, seconds_now())?;
             schedules.extend(streams::describe(barn, &deployment)?);

@@ -20,6 +20,7 @@ pub(super) async fn set_secret(
         value,
         force,
     } = request.into_inner();
+
     let is_name = |text: &str| {
         !text.is_empty()
             && text
@@ -31,6 +32,7 @@ pub(super) async fn set_secret(
             "a secret has a herd and a name of letters, digits, `-`, `_` and `.`, and a value",
         ));
     }
+
     cluster
         .auth
         .require(&caller, Permission::WriteSecrets, &herd)
@@ -39,6 +41,7 @@ pub(super) async fn set_secret(
         .secrets
         .change(&herd, &name, SecretChange::Set(&value), force, &caller.name)
         .await?;
+
     // After a commit, this server knows all earlier changes without asking the others.
     Ok(unknown_herds(cluster, &caller, std::slice::from_ref(&herd))?.attach_to(secret))
 }

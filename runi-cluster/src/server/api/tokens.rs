@@ -30,6 +30,7 @@ pub(super) async fn create_token(
         seconds,
         signing_key,
     } = request.into_inner();
+
     if caller.scope.is_some() {
         let reason = "a token of `runi cluster auth token` cannot create others; use the credentials of the account".to_owned();
         return Err(cluster
@@ -37,6 +38,7 @@ pub(super) async fn create_token(
             .deny(&caller.name, "create a token", reason)
             .await);
     }
+
     let valid = if seconds == 0 {
         DEFAULT_TTL
     } else {
@@ -53,6 +55,7 @@ pub(super) async fn create_token(
         )));
     }
     check_signing_key(&signing_key)?;
+
     if can.is_empty() {
         can.push("read".to_owned());
     }
@@ -64,6 +67,7 @@ pub(super) async fn create_token(
         herds: herds.iter().cloned().collect(),
         can: can.into_iter().flatten().copied().collect(),
     };
+
     if cluster
         .auth
         .count_record(&format!("tokens of {}", caller.name))
@@ -73,6 +77,7 @@ pub(super) async fn create_token(
             "an account can create {MAX_RECORDS_PER_MINUTE} tokens in a minute; use one several times"
         )));
     }
+
     cluster.barn.catch_up().await?;
     if cluster
         .auth
@@ -87,6 +92,7 @@ pub(super) async fn create_token(
         );
         return Err(Status::resource_exhausted(message));
     }
+
     let warnings = unknown_herds(cluster, &caller, &herds)?;
     Ok(warnings.attach_to(
         cluster

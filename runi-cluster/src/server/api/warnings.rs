@@ -50,6 +50,7 @@ pub(super) fn missing_secrets(
         .filter(|(_, (_, is_created))| !**is_created)
         .filter_map(|(deployed, (reference, _))| secret_scope(reference, &deployed.herd))
         .collect();
+
     let mut warnings = Vec::new();
     for (herd, name) in needed {
         if is_allowed(cluster, caller, Permission::ReadSecrets, herd)?
@@ -58,6 +59,7 @@ pub(super) fn missing_secrets(
             warnings.push(format!("the secret `secret://{herd}/{name}` is missing; `runi cluster secret set {herd}/{name}` stores it"));
         }
     }
+
     warnings.truncate(MAX_WARNINGS);
     Ok(ResponseWarnings(warnings))
 }
@@ -81,6 +83,7 @@ pub(super) fn unknown_herds(
     {
         return Ok(ResponseWarnings::default());
     }
+
     // No file declares the herd of scenarios that name none.
     for deployment in DEPLOYMENTS.values(&cluster.barn)? {
         known.extend(
@@ -91,6 +94,7 @@ pub(super) fn unknown_herds(
         );
     }
     known.retain(is_visible);
+
     let seen = if caller.is_admin {
         ""
     } else {

@@ -82,6 +82,7 @@ pub(crate) async fn run(cluster: Cluster, directory: PathBuf, build: CommitBuild
         directory,
         build: build.into(),
     });
+
     let mut looks: BTreeMap<String, SyncTask> = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -96,6 +97,7 @@ pub(crate) async fn run(cluster: Cluster, directory: PathBuf, build: CommitBuild
         else {
             continue;
         };
+
         looks.retain(|id, _| repositories.iter().any(|repository| repository.id == *id));
         for repository in repositories {
             if looks
@@ -114,6 +116,7 @@ pub(crate) async fn run(cluster: Cluster, directory: PathBuf, build: CommitBuild
                         tokio::time::sleep(backoff.next_delay()).await;
                     }
                 });
+
                 looks.insert(
                     repository.id,
                     SyncTask {

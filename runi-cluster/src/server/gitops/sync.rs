@@ -84,12 +84,14 @@ impl BranchSyncer {
         else {
             return Ok(None);
         };
+
         // The branch could come back to this commit, and must then be held again.
         for allowed in [&mut now.force, &mut now.remove] {
             if *allowed != progress.head || progress.state() == State::Applied {
                 allowed.clear();
             }
         }
+
         now.progress = Some(progress.clone());
         Ok(Some(
             Transaction::default()
@@ -106,6 +108,7 @@ impl BranchSyncer {
         let cluster = &self.cluster;
         let is_asked =
             std::mem::replace(&mut progress.answered, repository.requests) < repository.requests;
+
         runi_state::create_private_directory(&self.directory)?;
         let directory = tempfile::tempdir_in(&self.directory)?;
         let secret = repository
@@ -118,6 +121,7 @@ impl BranchSyncer {
             directory.path(),
             secret.iter().flatten().next().map(|value| value.as_slice()),
         );
+
         let head = match secret {
             Some(None) => Err(GitError::SecretRemoved),
             _ => remote.head().await,
@@ -125,6 +129,7 @@ impl BranchSyncer {
         let Some(head) = reached(head, progress) else {
             return Ok(());
         };
+
         let running = self.running(repository)?;
         if head == progress.head && !is_asked && progress.state() != State::Waiting {
             // A rollback has to last until someone has corrected the branch.
@@ -133,6 +138,7 @@ impl BranchSyncer {
             }
             return Ok(());
         }
+
         if head != progress.head
             || running != progress.deployed
             || cluster.artifacts.find(&progress.artifact)?.is_none()
@@ -146,6 +152,7 @@ impl BranchSyncer {
             let Some(head) = reached(fetched, progress) else {
                 return Ok(());
             };
+
             (progress.head, progress.artifact, progress.deployed) =
                 (head.clone(), String::new(), running);
             let follows =
@@ -161,6 +168,7 @@ impl BranchSyncer {
                 set(progress, State::Rewritten, &reason);
                 return Ok(());
             }
+
             // After a rollback, the commits up to `applied` are new again.
             let since = cluster
                 .artifacts
@@ -176,6 +184,7 @@ impl BranchSyncer {
                 Err(error) => return self.interrupted(repository, progress, error),
             }
         }
+
         self.apply(repository, progress)
             .await
             .or_else(|error| self.interrupted(repository, progress, error))
@@ -229,6 +238,7 @@ impl BranchSyncer {
             environment,
             ..
         } = repository;
+
         let account = self.account(repository)?;
         let mut arguments = vec![
             "cluster".to_owned(),
@@ -242,6 +252,7 @@ impl BranchSyncer {
             format!("--workspace={workspace}"),
             format!("--env={environment}"),
         ]);
+
         for (name, digest) in [
             ("running", &progress.deployed),
             ("accepted", &progress.accepted),
@@ -251,6 +262,7 @@ impl BranchSyncer {
                 arguments.push(format!("--{name}={name}.tar"));
             }
         }
+
         let build = self.build.lock().await;
         let output = Bytes::from(
             build(directory.to_owned(), arguments)
@@ -258,6 +270,7 @@ impl BranchSyncer {
                 .map_err(|error| Status::failed_precondition(error.to_string()))?,
         );
         drop(build);
+
         // The first line is the key that the slice has made for itself. It counts for this one
         // artifact.
         let end = output
@@ -284,6 +297,7 @@ impl BranchSyncer {
         });
         request.extensions_mut().insert(account.clone());
         let plan = make_plan(&self.cluster, request).await?.into_inner();
+
         // The slice checked this too, but it has run untrusted tests.
         if plan.workspace != repository.workspace {
             return Err(Status::permission_denied(format!(
@@ -291,6 +305,7 @@ impl BranchSyncer {
                 repository.workspace
             )));
         }
+
         // A rollback during the build has to last, and the slice has compared the commit with
         // another version.
         let running = self.running(repository)?;
@@ -298,6 +313,7 @@ impl BranchSyncer {
             diverge(repository, progress);
             return Ok(());
         }
+
         let name = |action: &Action| {
             if action.scenario.is_empty() {
                 format!("the herd `{}`", action.herd)
@@ -327,6 +343,7 @@ impl BranchSyncer {
             );
             return Ok(());
         }
+
         let (head, accepted) = (progress.head.clone(), plan.artifact.clone());
         let mut applied = Progress {
             applied: head,
@@ -336,6 +353,7 @@ impl BranchSyncer {
             ..progress.clone()
         };
         set(&mut applied, State::Applied, "");
+
         if !plan.actions.is_empty() {
             applied.deployed.clone_from(&plan.artifact);
             // The progress is committed with the plan, so no leader applies the commit twice.
@@ -359,6 +377,7 @@ impl BranchSyncer {
                 return Ok(());
             }
         }
+
         *progress = applied;
         Ok(())
     }

@@ -55,6 +55,7 @@ fn route(call: MethodDescriptor) -> Option<RestRoute> {
     let options = call.options();
     let rule = options.get_extension(&option);
     let rule = rule.as_message()?;
+
     let methods = [
         ("get", Method::GET),
         ("put", Method::PUT),
@@ -67,6 +68,7 @@ fn route(call: MethodDescriptor) -> Option<RestRoute> {
             _ => None,
         }
     })?;
+
     let has_body = rule
         .get_field_by_name("body")
         .is_some_and(|body| body.as_str() == Some("*"));
@@ -123,6 +125,7 @@ pub(crate) fn reject(status: &Status) -> Response<Body> {
             StatusCode::INTERNAL_SERVER_ERROR
         }
     };
+
     let mut response = document(
         code,
         &json!({ "code": format!("{:?}", status.code()), "message": status.message() }),
@@ -167,6 +170,7 @@ pub(crate) async fn handle(services: GrpcServices, request: Request<Body>) -> Re
         }
         _ => {}
     }
+
     call(services, request)
         .await
         .unwrap_or_else(|status| reject(&status))
@@ -199,6 +203,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
             "there is no `{path}`; `/openapi.json` lists everything"
         )));
     }
+
     let methods: Vec<&str> = matching
         .iter()
         .map(|(route, _)| route.method.as_str())
@@ -216,6 +221,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
             .insert(ALLOW, HeaderValue::try_from(methods).map_err(invalid)?);
         return Ok(response);
     };
+
     let query = request.uri().query().unwrap_or_default().to_owned();
     let (parts, body) = request.into_parts();
     if route.has_body {
@@ -246,6 +252,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
                 .map(|(name, value)| (name.into_owned(), parameter(&value))),
         );
     }
+
     let message =
         DynamicMessage::deserialize(route.call.input(), Value::Object(fields)).map_err(invalid)?;
     let mut request = tonic::Request::new(message);
@@ -261,6 +268,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
         .filter_map(header)
         .collect();
     *request.metadata_mut() = tonic::metadata::MetadataMap::from_headers(headers);
+
     let call = PathAndQuery::try_from(format!(
         "/{}/{}",
         route.call.parent_service().full_name(),
@@ -272,6 +280,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE);
     let codec = DynamicCodec(route.call.clone());
+
     if !route.call.is_server_streaming() {
         let message = client.unary(request, call, codec).await?.into_inner();
         return Ok(document(
@@ -279,6 +288,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
             &from_dynamic(&message).unwrap_or_default(),
         ));
     }
+
     let messages = client
         .server_streaming(request, call, codec)
         .await?
@@ -295,6 +305,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
         };
         Ok::<_, Status>(Frame::data(bytes::Bytes::from(event)))
     });
+
     let mut response = Response::new(Body::new(StreamBody::new(events)));
     response
         .headers_mut()

@@ -13,6 +13,7 @@ const REPEATABLE: [&str; 2] = ["Apply", "StartRuns"];
 pub(super) fn document(routes: &[RestRoute]) -> Value {
     let mut schemas = BTreeMap::new();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
+
     for route in routes {
         let comments = comments(&route.call.parent_file());
         let fields: Vec<FieldDescriptor> = route.call.input().fields().collect();
@@ -28,6 +29,7 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
             .iter()
             .map(|field| parameter(field, "path", &mut schemas))
             .collect();
+
         let mut operation = json!({
             "operationId": route.call.name(),
             "description": described(route.call.path(), &comments),
@@ -39,6 +41,7 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
                 },
             },
         });
+
         if route.has_body {
             let properties: Map<String, Value> = others
                 .iter()
@@ -57,12 +60,14 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
                     .map(|field| parameter(field, "query", &mut schemas)),
             );
         }
+
         if REPEATABLE.contains(&route.call.name()) {
             parameters.push(json!({
                 "name": IDEMPOTENCY_KEY, "in": "header", "schema": { "type": "string" },
                 "description": "Any text. If the same request comes again with it within a day, it starts no runs, and gets the same answer.",
             }));
         }
+
         operation["parameters"] = parameters.into();
         if route.call.parent_service().name() == "Logins" {
             operation["security"] = json!([]);
@@ -72,6 +77,7 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
             .or_default()
             .insert(route.method.as_str().to_lowercase(), operation);
     }
+
     let text = json!({ "type": "string" });
     schemas.insert(
         "Error".to_owned(),
@@ -135,6 +141,7 @@ fn message_schema(message: &MessageDescriptor, schemas: &mut BTreeMap<String, Va
     if message.full_name() == "google.protobuf.Timestamp" {
         return json!({ "type": "string", "format": "date-time" });
     }
+
     let name = message.name().to_owned();
     if !schemas.contains_key(&name) {
         // A message may contain itself.
@@ -149,12 +156,14 @@ fn message_schema(message: &MessageDescriptor, schemas: &mut BTreeMap<String, Va
             }
             (field.json_name().to_owned(), schema)
         };
+
         let properties: Map<String, Value> = message.fields().map(property).collect();
         schemas.insert(
             name.clone(),
             json!({ "type": "object", "description": described(message.path(), &comments), "properties": properties }),
         );
     }
+
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 

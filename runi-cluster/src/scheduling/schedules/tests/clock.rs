@@ -52,6 +52,7 @@ fn a_node_that_sleeps_and_whose_clock_jumps_back_loses_no_hour_and_repeats_none(
             case.start,
             &[("a", cron(&case.pattern, &case.zone), "hour", &[])],
         );
+
         let (mut furthest, mut last, mut next_hour) = (0, None, case.start);
         while furthest < (case.days - 2) * 24 * 60 {
             random = random
@@ -62,6 +63,7 @@ fn a_node_that_sleeps_and_whose_clock_jumps_back_loses_no_hour_and_repeats_none(
                 + if random >> 59 == 0 { 1440 } else { 0 })
             .max(0);
             furthest = furthest.max(minute);
+
             let due = case.minutes.iter().copied().rfind(|due| *due <= furthest);
             let runs = replay.runs(case.start + minute * MINUTE + 7);
             let expected = due
@@ -72,6 +74,7 @@ fn a_node_that_sleeps_and_whose_clock_jumps_back_loses_no_hour_and_repeats_none(
                 expected,
                 "{case:?} at {minute}"
             );
+
             // Several times in an hour have the same interval, and the run finds it done.
             for run in runs
                 .iter()
@@ -85,6 +88,7 @@ fn a_node_that_sleeps_and_whose_clock_jumps_back_loses_no_hour_and_repeats_none(
                 expected.is_none_or(|due| next_hour == due.seconds / HOUR * HOUR),
                 "{case:?} at {minute}"
             );
+
             last = due;
             replay.active.clear();
         }
@@ -198,6 +202,7 @@ fn a_time_waits_for_the_run_before_or_is_skipped_or_cancels_it() {
         );
         assert_eq!((replay.active.len(), replay.late("a")), (1, HOUR));
         assert_eq!(replay.publish("a"), after_the_end);
+
         // What somebody has started is never cancelled.
         replay.active.clear();
         replay.trigger("a", "", &[]);
@@ -280,6 +285,7 @@ fn a_reader_with_a_pattern_does_not_overtake_its_writer() {
             ("writer", daily(), "day", &[]),
         ],
     );
+
     replay.trigger("writer", "2026-01-01", &[]);
     assert_eq!(
         (replay.tick(at("2026-01-05T08")), replay.late("reader")),
@@ -293,6 +299,7 @@ fn a_reader_with_a_pattern_does_not_overtake_its_writer() {
         ["writer", "writer"].map(|name| replay.publish(name)),
         ["writer 2026-01-04, reader 2026-01-04", ""]
     );
+
     // The reader catches up only as far as the writer has got.
     assert_eq!(replay.tick(at("2026-01-06T06")), "writer 2026-01-05");
     assert_eq!(
@@ -322,6 +329,7 @@ fn cancelling_loses_no_interval() {
         ],
         ["a 2026-01-05"; 2]
     );
+
     assert_eq!(
         (replay.tick(at("2026-01-07")), replay.active.len()),
         (String::new(), 1)

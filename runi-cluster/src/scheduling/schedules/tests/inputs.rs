@@ -152,12 +152,14 @@ fn the_end_of_a_chain_runs_once_after_a_backfill() {
         ("sum", follower(), "", &["copy"]),
     ];
     let mut replay = Replay::new(at("2026-01-05"), &scenarios);
+
     replay.trigger("load", "2026-01-01", &[]);
     replay.trigger("load", "2026-01-02", &[]);
     assert_eq!(
         ["load", "copy", "load", "copy", "sum"].map(|name| replay.publish(name)),
         ["copy 2026-01-01", "", "copy 2026-01-02", "sum", ""]
     );
+
     // An earlier day does not end the lateness of a reader either.
     assert_eq!(
         [replay.tick(at("2026-01-05T06")), replay.publish("load")],
@@ -181,6 +183,7 @@ fn a_day_follows_when_all_writers_have_completed_it() {
         ("both", follower(), "day", &["hours", "days"]),
     ];
     let mut replay = Replay::new(at("2026-01-05T22"), &scenarios);
+
     assert_eq!(
         [replay.tick(at("2026-01-05T23")), replay.publish("hours")],
         ["hours 2026-01-05T22", ""]
@@ -201,6 +204,7 @@ fn a_day_follows_when_all_writers_have_completed_it() {
         ["days 2026-01-05", "both 2026-01-05"]
     );
     assert_eq!(replay.publish("both"), "");
+
     // A backfill of one writer is enough, and the first day does not wait for the second one.
     replay.trigger("days", "2026-01-01", &[]);
     replay.trigger("days", "2026-01-02", &[]);

@@ -30,6 +30,7 @@ fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
         )
         .await
         .unwrap();
+
         // A state that nobody can read stops only its own workspace.
         let mut broken = deployment(&[]);
         "other".clone_into(&mut broken.workspace);
@@ -38,6 +39,7 @@ fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
             .unwrap();
         let corrupt = Key::<_, Plain>::new("schedules/other/dev/a");
         barn.commit(other.put(&corrupt, &"?")).await.unwrap();
+
         let mut schedulers = [0, 1].map(|later| (later, DeploymentCache::default()));
         for (time, runs) in [
             ("2026-01-05T05", 0),
@@ -56,6 +58,7 @@ fn of_two_schedulers_that_decide_at_once_only_one_starts_the_run() {
                 (vec![true, false], runs),
                 "{time}"
             );
+
             // This takes note of the run that was cancelled, or finds nothing to do.
             for prepared in prepare(&barn, &mut schedulers[0].1, at(time)).unwrap() {
                 assert!(barn.commit(prepared.transaction).await.unwrap().committed);
