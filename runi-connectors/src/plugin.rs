@@ -97,6 +97,7 @@ impl Plugins {
             .iter()
             .find(|plugin| plugin.name == used.plugin.name)
             .ok_or_else(missing)?;
+
         let mut more = vec![(
             "path".to_owned(),
             location
@@ -116,6 +117,7 @@ impl Plugins {
                 String::from_utf8_lossy(&password(reference, &origins, &self.root)?).into_owned(),
             ));
         }
+
         Ok(Connection {
             used,
             host: PluginHost::new(Arc::clone(plugin)),
@@ -132,6 +134,7 @@ impl Plugins {
                 "stands for all intervals, but a connector reads one at a time",
             ));
         }
+
         let (name, mut pages) = (format!("{}.read", connection.used.name), Pages::new()?);
         let failed = |error| StorageError::Plugin {
             reading: Some((spec.name.to_owned(), path.clone())),
@@ -149,6 +152,7 @@ impl Plugins {
                 Err(StorageError::Plugin { error, .. }) => return Err(failed(*error)),
                 rows => rows?,
             };
+
             let Some(next) = rows
                 .schema_ref()
                 .metadata()
@@ -178,6 +182,7 @@ impl Plugins {
         if receipt.exists() {
             return Ok(Ending::Published);
         }
+
         let Some(file) =
             staged::unchanged(&self.root, &plan.file, &plan.digest).map_err(unreadable())?
         else {
@@ -185,6 +190,7 @@ impl Plugins {
                 "was not written: its staged rows are gone, or were changed",
             ));
         };
+
         let connection = self.connect(&plan.location)?;
         let (name, mut number) = (format!("{}.write", connection.used.name), 0);
         let damaged = || StorageError::engine(format!("cannot read `{}`", plan.file));
@@ -205,6 +211,7 @@ impl Plugins {
                 sent.map_err(|error| connection.without_secrets(error))?;
             }
         }
+
         if let Err(error) = File::create_new(&receipt) {
             tracing::warn!(%error, "cannot note that rows were delivered");
         }
@@ -250,6 +257,7 @@ impl Source for Plugins {
                 })
             }
         };
+
         pages.open(
             spec,
             options,
@@ -265,6 +273,7 @@ impl TransactionalSink for Plugins {
         // After the decision of the run, a missing secret or program would block the output until somebody corrects it.
         let connection = self.connect(spec.location)?;
         connection.host.prepare()?;
+
         let file = Location::new("", Format::Arrow);
         let (writer, directory, file) = staged::create(
             &SinkSpec {
@@ -279,6 +288,7 @@ impl TransactionalSink for Plugins {
             digest: String::new(),
             batch: spec.run_id.to_owned(),
         };
+
         let (sink, again) = (spec.name.to_owned(), spec.again);
         Ok(staged::sink(
             writer,

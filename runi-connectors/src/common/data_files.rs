@@ -124,10 +124,12 @@ impl DataFiles {
         if rows == 0 {
             return Ok(());
         }
+
         // With views, the few rows of a small partition would keep the texts of all rows in memory.
         let views = self.partitioned_by.is_empty() && self.is_parquet();
         let columns = conform(&self.fields, batch, views).map_err(|error| self.failed(error))?;
         let stored = self.without_partition(&columns);
+
         let mut later: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
         for (partition, members) in partitions(&self.fields, &columns, &self.partitioned_by)
             .map_err(|error| self.failed(error.into()))?
@@ -151,6 +153,7 @@ impl DataFiles {
                     .extend(members.into_iter().flatten()),
             }
         }
+
         for (hash, members) in later {
             let mut file = match self.waiting.remove(&hash) {
                 Some(file) => file,
@@ -181,6 +184,7 @@ impl DataFiles {
                     .map(|file| (Partition::default(), file)),
             )?;
             unread.extend(waiting.into_iter().map(|file| file.staged));
+
             let Some(next) = unread.pop() else { break };
             self.round += 1;
             for batch in self
@@ -192,6 +196,7 @@ impl DataFiles {
             }
             temp::remove(&next)?;
         }
+
         files.sort_by(|a, b| a.partition.cmp(&b.partition));
         Ok(files)
     }
@@ -231,6 +236,7 @@ impl DataFiles {
                 digest,
             })
         };
+
         std::thread::scope(|scope| {
             let start = |(partition, file)| {
                 std::thread::Builder::new().spawn_scoped(scope, move || complete(partition, file))

@@ -94,6 +94,7 @@ impl NewKeys {
         if by.is_empty() {
             return Ok(None);
         }
+
         let position = |name: &String| {
             let missing = || {
                 StorageError::sink(
@@ -115,6 +116,7 @@ impl NewKeys {
         } else {
             None
         };
+
         let types = columns
             .iter()
             .filter_map(|at| fields.get(*at))
@@ -130,6 +132,7 @@ impl NewKeys {
             Identities::new(types)?,
             Partitions::new(usize::from(order.is_some()), BUDGET, dir),
         );
+
         Ok(Some(Self {
             columns,
             names: by.to_vec(),
@@ -210,6 +213,7 @@ impl NewKeys {
                     .is_some_and(|old| *old > new),
             })
         };
+
         Ok(self
             .identities
             .compute(key)?

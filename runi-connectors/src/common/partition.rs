@@ -54,12 +54,14 @@ pub(crate) fn partitions(
     if partitioned_by.is_empty() {
         return Ok(vec![(Partition::default(), None)]);
     }
+
     let chosen = partitioned_by
         .iter()
         .filter_map(|at| Some((fields.get(*at)?.name(), columns.get(*at)?)));
     let texts = chosen
         .map(|(name, column)| Ok((name, cast(column, &DataType::Utf8)?)))
         .collect::<Result<Vec<_>, ArrowError>>()?;
+
     let mut members: BTreeMap<Vec<Option<&str>>, Vec<u32>> = BTreeMap::new();
     for row in 0..rows {
         let value = |column: &'_ ArrayRef| column.is_valid(row);
@@ -69,6 +71,7 @@ pub(crate) fn partitions(
             .collect();
         members.entry(key).or_default().push(row as u32);
     }
+
     for (name, column) in &texts {
         if column
             .as_string::<i32>()
@@ -82,6 +85,7 @@ pub(crate) fn partitions(
             return Err(ArrowError::InvalidArgumentError(message));
         }
     }
+
     let part = |(values, members): (Vec<Option<&str>>, Vec<u32>)| {
         let named = texts
             .iter()

@@ -72,6 +72,7 @@ pub(crate) fn open<P: Debug + 'static>(
             "files can only replace whole partitions; write to a Delta table",
         ));
     };
+
     let (sink, columns) = (spec.name.to_owned(), spec.partition.to_vec());
     let target = Target {
         sink,
@@ -83,6 +84,7 @@ pub(crate) fn open<P: Debug + 'static>(
     };
     // A wrong address or other partitions fail before any row is read.
     target.existing()?;
+
     let encoding = Encoding::of(spec);
     let files = DataFiles::new(
         spec.name,
@@ -149,6 +151,7 @@ impl<P: Debug + 'static> Sink<P> for OpenPartitions<P> {
         } else {
             files.finish(&mut target.staging)?
         };
+
         let mut values = files.iter().flat_map(|file| &file.partition.0);
         if let Some((column, _)) = values.find(|(_, value)| value.as_deref() == Some(hive::NULL)) {
             let (null, help) = (
@@ -160,6 +163,7 @@ impl<P: Debug + 'static> Sink<P> for OpenPartitions<P> {
             );
             return Err(StorageError::sink(&target.sink, why));
         }
+
         let (rows, bytes) = (
             files.iter().map(|file| file.rows).sum(),
             files.iter().map(|file| file.bytes).sum(),
@@ -179,6 +183,7 @@ impl<P: Debug + 'static> Sink<P> for OpenPartitions<P> {
             digest,
             rows,
         };
+
         let files = files
             .into_iter()
             .map(|(name, file)| (name, file.staged))

@@ -123,6 +123,7 @@ pub(crate) fn create(
             .chain(deleted)
             .collect::<Vec<_>>(),
     ));
+
     let spec = SinkSpec {
         schema,
         ..spec.clone()

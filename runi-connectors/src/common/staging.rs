@@ -68,6 +68,7 @@ impl Staging {
         // A killed run may belong to another workspace, whose database connections are unknown.
         let recovery = crate::registration::file_connectors();
         let claim = claims.take(&root, target, place, &mut list, &recovery)?;
+
         let (target, place) = (target.to_owned(), place.to_owned());
         Ok(Self {
             root,

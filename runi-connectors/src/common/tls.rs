@@ -19,10 +19,12 @@ pub(crate) fn authorities(url: &mut Url) -> io::Result<Option<Vec<CertificateDer
             _ => others.push((name.into_owned(), value.into_owned())),
         }
     }
+
     url.set_query(None);
     if !others.is_empty() {
         url.query_pairs_mut().extend_pairs(others);
     }
+
     let host = url.host_str().unwrap_or_default();
     let is_local = ["localhost", "127.0.0.1", "[::1]"].contains(&host) || host.starts_with("%2F");
     match mode.as_deref() {

@@ -21,6 +21,7 @@ pub(crate) fn versions_query(
             && !METADATA.contains(*name)
     };
     let values: Vec<&&str> = columns.iter().filter(is_value).collect();
+
     let before = |name: &str| quote_name(&format!("{name} before"));
     let earlier: String = values
         .iter()
@@ -32,6 +33,7 @@ pub(crate) fn versions_query(
             )
         })
         .collect();
+
     // A column that the sink does not write cannot make a new version, but it has made the ones in the table.
     let changed = |name: &&str| {
         let is_old = if is_written(name) {
@@ -46,6 +48,7 @@ pub(crate) fn versions_query(
         )
     };
     let changed: String = values.iter().map(|name| changed(name)).collect();
+
     let result = list(&mut columns.iter().map(|name| match *name {
         VALID_FROM => format!("\"$at\" as {VALID_FROM}"),
         VALID_TO => format!("\"$until\" as {VALID_TO}"),

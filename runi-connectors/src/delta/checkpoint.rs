@@ -47,6 +47,7 @@ impl Checkpoints {
         let Some(table) = load(path).await? else {
             return Ok(());
         };
+
         if self.is_stream {
             create_small(&table, version).await?;
             sync(path, version)?;
@@ -62,6 +63,7 @@ impl Checkpoints {
                 checkpoints::cleanup_metadata(&table, None).await?;
             }
         }
+
         let Some(old) = version
             .checked_sub(SHORT_AGE)
             .filter(|old| !self.is_asked(*old))
@@ -130,6 +132,7 @@ async fn create_small(table: &DeltaTable, version: u64) -> DeltaResult<()> {
         .iter()
         .map(|file| file_name(&file.path()).to_owned())
         .collect();
+
     let (mut batches, mut actions) = (Vec::new(), 0);
     let (writer, all) = state(table, version)?;
     for batch in all {
@@ -142,6 +145,7 @@ async fn create_small(table: &DeltaTable, version: u64) -> DeltaResult<()> {
             Box::new(ArrowEngineData::new(batch)) as Box<dyn EngineData>
         ));
     }
+
     log.engine(None)
         .parquet_handler()
         .write_parquet_file(writer.checkpoint_path()?, Box::new(batches.into_iter()))?;
@@ -203,6 +207,7 @@ fn life(actions: &RecordBatch, row: usize, files: &HashSet<String>) -> Option<Du
         .column_by_name("path")?
         .as_string_opt::<i32>()?
         .value(row);
+
     let id = match removal
         .column_by_name("deletionVector")?
         .as_struct_opt()
@@ -216,6 +221,7 @@ fn life(actions: &RecordBatch, row: usize, files: &HashSet<String>) -> Option<Du
         )?,
         _ => file_id(path)?,
     };
+
     let (seconds, nanos) = id.get_timestamp()?.to_unix();
     Some(
         Duration::from_millis(removed.try_into().ok()?)

@@ -182,10 +182,12 @@ impl Change {
         if found.is_none() && self.is_stream {
             self.table.time_travel.get_or_insert(STREAM_TIME_TRAVEL);
         }
+
         let last = match &found {
             Some(found) => self.marks.last_batch(found).await?,
             None => None,
         };
+
         self.mask_key = batch.mask_keys.get(&self.table.sink).copied();
         if let Some(found) = found.as_ref().filter(|_| self.mask_key.is_some()) {
             let stored = found
@@ -196,6 +198,7 @@ impl Change {
                 .check_mask_key(&self.table.sink, stored)
                 .map_err(|why| CommitError::Refused(why.to_owned()))?;
         }
+
         let positions = Positions::of(&batch.series);
         let position = match found.as_ref().filter(|_| batch.position.is_some()) {
             Some(found) => positions.current(found).await?,
@@ -221,6 +224,7 @@ impl Change {
             has_rows,
             lacks_columns,
         };
+
         if let (Some(found), Some((_, commit)), false) =
             (&found, last, position == NO_POSITION || self.table.again)
             && is_undone(found, &self.marks, commit).await?
@@ -235,6 +239,7 @@ impl Change {
         {
             return Err(CommitError::Refused(why));
         }
+
         let decided = batch.decide(&self.table.sink, &self.table.mode, self.table.again, state);
         match decided.map_err(|why| CommitError::Refused(why.to_owned()))? {
             Decision::Skip => {
@@ -261,6 +266,7 @@ impl Change {
             }
             Decision::Write => {}
         }
+
         if let Some(new) = batch.new_position() {
             let (staged, file) = staging.create()?;
             write_synced(file, &new.bytes).map_err(StorageError::io("write", &self.table.path))?;
@@ -270,6 +276,7 @@ impl Change {
                 staged,
             });
         }
+
         if let Some(keys) = keys {
             let Replaced { old, vectors, rest } = match &found {
                 Some(found) => {
@@ -278,6 +285,7 @@ impl Change {
                 }
                 None => Replaced::default(),
             };
+
             if let WriteMode::History { by, .. } = &self.table.mode {
                 let columns = self
                     .table
@@ -296,10 +304,12 @@ impl Change {
                 }
                 self.files = versions;
             }
+
             self.replaced = old.into_iter().map(|file| file.name).collect();
             self.vectors = vectors;
             self.files.extend(rest);
         }
+
         Ok(Some((
             self.entry(found.as_ref()).await?,
             last.map(|(_, commit)| commit.number),
@@ -317,6 +327,7 @@ impl Change {
                 .with_columns(self.table.schema.fields().cloned())
                 .await?;
             let state = new.snapshot()?;
+
             let adds = self.files.iter().map(|file| Action::Add(file.action()));
             let properties =
                 properties.with_application_transactions(self.transactions().collect());
@@ -329,6 +340,7 @@ impl Change {
             } else {
                 (protocol, metadata)
             };
+
             let actions = [
                 Action::Protocol(protocol.clone()),
                 Action::Metadata(metadata.clone()),
@@ -343,6 +355,7 @@ impl Change {
                 protocol,
                 metadata,
             };
+
             let text = text(&new, None, properties, actions, operation).await?;
             return Ok(Entry {
                 version: 0,
@@ -350,8 +363,10 @@ impl Change {
                 checkpoint_interval: state.table_config().checkpoint_interval().get(),
             });
         };
+
         let state = found.snapshot()?;
         self.table.check(state).map_err(CommitError::Refused)?;
+
         let adds = self.files.iter().map(NewFile::action);
         let (actions, operation, marks) = match self.purpose {
             Purpose::Write => {
@@ -368,6 +383,7 @@ impl Change {
                         "somebody else has changed the table in the meantime; try again".to_owned(),
                     ));
                 }
+
                 actions.extend(self.settings(state)?);
                 let added = adds.map(|add| {
                     Action::Add(Add {
@@ -413,6 +429,7 @@ impl Change {
                 )
             }
         };
+
         let properties =
             properties.with_application_transactions(self.transactions().chain(marks).collect());
         let text = text(
@@ -450,6 +467,7 @@ impl Change {
     ) -> Result<(Vec<Action>, DeltaOperation), CommitError> {
         let mut actions = self.removals(state, true);
         let replaces_rows = !actions.is_empty();
+
         let is_whole =
             |file: &Remove| file.deletion_vector.is_none() && !self.replaced.contains(&file.path);
         let found = actions
@@ -464,6 +482,7 @@ impl Change {
                 self.table.sink
             )));
         }
+
         actions.extend(self.settings(state)?);
         let mode = if self.table.mode.keeps_rows() && !replaces_rows {
             SaveMode::Append

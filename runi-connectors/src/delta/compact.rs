@@ -32,6 +32,7 @@ pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
         key.sort_unstable();
         partitions.entry(key).or_default().push(file);
     }
+
     let mut groups = Vec::new();
     for mut files in partitions.into_values() {
         // The names of files that were written later are greater.
@@ -47,6 +48,7 @@ pub(super) fn groups(state: &DeltaTableState) -> Vec<Vec<ListedFile>> {
         }
         groups.push(group);
     }
+
     groups.retain(|group| group.len() > 1 || group.iter().any(|file| file.vector.is_some()));
     groups
 }
@@ -81,11 +83,13 @@ impl Table {
         let mut parts: Vec<_> = files.iter().flat_map(parts).collect();
         last.into_iter()
             .for_each(|last| join_final(&mut parts, last));
+
         let rows = files.iter().map(|file| file.count(false) as u64).sum();
         let partition = files
             .first()
             .map(|file| file.partition.clone())
             .unwrap_or_default();
+
         let (staged, output) = staging.create()?;
         let files: Vec<&OldFile> = files.iter().collect();
         let schema: Schema = (&self.schema)
@@ -122,6 +126,7 @@ impl Compaction {
             .iter()
             .map(|group| (group.clone(), Uuid::now_v7()))
             .collect();
+
         let writer = table.table.clone();
         let thread = std::thread::Builder::new()
             .name("compaction".to_owned())
@@ -153,6 +158,7 @@ impl PendingCompaction for Compaction {
         let (mut files, _written) = thread
             .join()
             .map_err(|_| StorageError::bug("cannot combine files", "the thread panicked"))??;
+
         let (mut staging, table) = (self.table.claim()?, &self.table.table);
         let is_unchanged = self.table.read(|found| {
             let state = found.snapshot()?;
@@ -170,12 +176,14 @@ impl PendingCompaction for Compaction {
         if !is_unchanged {
             return Ok(());
         }
+
         // After a kill, the files must belong to the claim that has the publish.
         for file in &mut files {
             let (staged, _) = staging.create()?;
             std::fs::rename(&file.staged, &staged).map_err(StorageError::io("rename", &staged))?;
             file.staged = staged;
         }
+
         let replaced = self
             .groups
             .iter()

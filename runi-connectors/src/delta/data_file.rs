@@ -104,6 +104,7 @@ pub(super) fn with_original_paths(entry: Vec<u8>, state: &DeltaTableState) -> De
     if paths.is_empty() {
         return Ok(entry);
     }
+
     let decode = |path: &Value| {
         serde_json::from_value::<Remove>(json!({"path": path, "dataChange": true}))
             .map(|file| file.path)
@@ -122,11 +123,13 @@ pub(super) fn with_original_paths(entry: Vec<u8>, state: &DeltaTableState) -> De
             originals.entry(decode(&path)?).or_default().push(path);
         }
     }
+
     for path in &mut paths {
         if let Some(original) = originals.get_mut(&decode(path)?).and_then(Vec::pop) {
             **path = original;
         }
     }
+
     Ok(actions
         .iter()
         .map(Value::to_string)

@@ -49,6 +49,7 @@ pub(crate) fn read_vector(
         .strip_prefix(&MAGIC)
         .and_then(|bitmap| RoaringTreemap::deserialize_from(bitmap).ok())
         .ok_or(DAMAGED)?;
+
     let fits = i64::try_from(bitmap.len()) == Ok(vector.cardinality)
         && bitmap.max().is_none_or(|last| last < rows.max(0) as u64);
     if fits {
@@ -70,6 +71,7 @@ fn stored(
     if file.bytes < start + length {
         return Err(DAMAGED);
     }
+
     let opened = file
         .open_range(start..start + length, length)
         .map_err(ReadError::Engine)?;
@@ -79,6 +81,7 @@ fn stored(
         .seek(SeekFrom::Start(start))
         .and_then(|_| reader.take(length).read_to_end(&mut framed));
     read.map_err(|error| ReadError::Engine(StorageError::io("read", file.path())(error)))?;
+
     let (size, rest) = framed.split_first_chunk().ok_or(DAMAGED)?;
     let (bytes, checksum) = rest.split_last_chunk().ok_or(DAMAGED)?;
     let is_intact = i32::from_be_bytes(*size) == vector.size_in_bytes
@@ -148,6 +151,7 @@ impl VectorFile {
             i32::try_from(bytes.len()).ok()?,
         );
         let cardinality = i64::try_from(rows.len()).ok()?;
+
         self.bytes.extend(
             [
                 &size.to_be_bytes()[..],

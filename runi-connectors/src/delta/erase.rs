@@ -216,6 +216,7 @@ impl ExistingTable {
         if rows == 0 && hit.is_named {
             return Ok(None);
         }
+
         let schema = table
             .snapshot()
             .map_err(|error| self.table.failed(error))?
@@ -246,6 +247,7 @@ impl ExistingTable {
                 "somebody else has changed the table in the meantime; try again",
             ));
         }
+
         let stored: BTreeSet<String> = objects(&table)
             .await?
             .iter()
@@ -259,6 +261,7 @@ impl ExistingTable {
                 .iter()
                 .filter_map(|path| Some((path, path.strip_prefix(LOG)?.split_once('.')?)))
         };
+
         let (mut has_forgotten, mut last_removal) = (false, 0);
         for version in log()
             .filter(|(_, (_, kind))| *kind == "json")
@@ -277,6 +280,7 @@ impl ExistingTable {
             }
             has_forgotten |= self.forget(&table, version, all, &is_gone).await?;
         }
+
         let checkpoints_before = |end: u64| -> Vec<String> {
             let is_earlier =
                 |version: &str| version.parse::<u64>().is_ok_and(|version| version < end);
@@ -295,6 +299,7 @@ impl ExistingTable {
             create_full(&table, &self.table.path).await?;
             vacuum::delete(&table, earlier).await?;
         }
+
         vacuum::delete(&table, files.iter().cloned().collect()).await?;
         if address(&self.table.path).is_none() {
             for partition in files
@@ -340,9 +345,11 @@ impl ExistingTable {
                 (*text, has_changed) = (count.to_string().into(), true);
             }
         }
+
         if !has_changed {
             return Ok(false);
         }
+
         let (name, text) = (
             format!("{LOG}{version:020}.json"),
             all.iter()
@@ -408,6 +415,7 @@ async fn directories_in_log(table: &DeltaTable) -> DeltaResult<BTreeSet<String>>
         else {
             continue;
         };
+
         let all = actions(
             &table
                 .log_store()
@@ -421,6 +429,7 @@ async fn directories_in_log(table: &DeltaTable) -> DeltaResult<BTreeSet<String>>
             .filter_map(|action| name_of(action.get("add").or(action.get("remove"))?).ok());
         directories.extend(names.filter_map(|name| Some(format!("{}/", name.rsplit_once('/')?.0))));
     }
+
     Ok(directories)
 }
 

@@ -99,6 +99,7 @@ async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
     let Some(before) = before.filter(|_| config.enable_expired_log_cleanup()) else {
         return Ok(None);
     };
+
     let (mut oldest, mut found) = (0, newest);
     while oldest < found {
         let middle = oldest.midpoint(found);
@@ -108,6 +109,7 @@ async fn expired(table: &DeltaTable) -> DeltaResult<Option<Range<u64>>> {
             oldest = middle + 1
         }
     }
+
     let (mut end, interval) = (None, config.checkpoint_interval().get());
     for version in (oldest + 1..newest).filter(|version| (version + 1).is_multiple_of(interval)) {
         if end.is_some() && version - oldest > MOST_VERSIONS

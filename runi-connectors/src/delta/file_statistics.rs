@@ -73,6 +73,7 @@ impl FileStatistics {
                 highest.map(|highest| highest.cmp(&constant)),
             );
         }
+
         let Some(constant) = number(constant, ty) else {
             return (None, None);
         };
@@ -86,6 +87,7 @@ impl FileStatistics {
         } else {
             0.0
         };
+
         let bound = |value: Option<&Value>| stored_number(value?, ty);
         (
             bound(lowest).and_then(|lowest| (lowest - slack(lowest)).partial_cmp(&constant)),
@@ -127,6 +129,7 @@ fn number(constant: &ArrayRef, ty: &DataType) -> Option<f64> {
         }
         _ => return None,
     };
+
     converted
         .is_valid(0)
         .then(|| converted.as_primitive::<Float64Type>().value(0))

@@ -108,6 +108,7 @@ impl ExistingTable {
         };
         let shown = display_path(&root, &path);
         let failed = StorageError::engine(format!("cannot read the table `{shown}`"));
+
         let found = match block_on(ACCESS, load(&path))? {
             Ok(Some(found)) => found,
             Ok(None) => return Err(failed("there is no Delta table".to_owned())),
@@ -117,6 +118,7 @@ impl ExistingTable {
             }
         };
         let state = found.snapshot().map_err(StorageError::engine(ACCESS))?;
+
         let table = Table {
             sink: shown,
             path,
@@ -165,6 +167,7 @@ impl ExistingTable {
             let table = self.load().await?;
             let state = table.snapshot()?;
             self.table.check(state).map_err(CommitError::Refused)?;
+
             Ok(match task {
                 Task::Compact => compaction(state, &groups(state)),
                 Task::Widen(contract) => {
@@ -195,6 +198,7 @@ impl ExistingTable {
                 }
             })
         })?;
+
         planned.map_err(|error| self.failed(self.table.cannot_commit(error)))
     }
 
@@ -228,6 +232,7 @@ impl ExistingTable {
         let mut staging = self.claim()?;
         let change = self.preview(task)?;
         let load = || self.table.wait(self.load());
+
         let planned = match task {
             Task::Compact | Task::Widen(_) if change.is_empty() => return Ok(change),
             Task::Vacuum(keep) => {
@@ -263,6 +268,7 @@ impl ExistingTable {
                 )
             }
         };
+
         self.commit(planned, staging, || Ok(change))
     }
 
@@ -320,6 +326,7 @@ impl ExistingTable {
             keep.map(|keep| std::time::Duration::from_millis(keep.ms)),
         )
         .await?;
+
         let size = |file: &String| {
             std::fs::metadata(self.table.path.join(file)).map_or(0, |found| found.len())
         };
@@ -332,6 +339,7 @@ impl ExistingTable {
             bytes_removed: bytes,
             ..TableChange::default()
         };
+
         if !is_preview {
             vacuum::delete(table, files).await?;
         }
@@ -371,6 +379,7 @@ impl TableVersion {
                 (found.operation, found.run_id, found.written_at) =
                     (text("operation"), text("runi.run"), time.map(rfc3339));
             }
+
             if let Some(add) = action.get("add") {
                 let stats = add
                     .get("stats")
@@ -386,6 +395,7 @@ impl TableVersion {
                 found.rows = found.rows.zip(rows).map(|(sum, rows)| sum + rows);
                 found.files_added += 1;
             }
+
             found.files_removed += u64::from(action.get("remove").is_some());
         }
         found

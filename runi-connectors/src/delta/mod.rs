@@ -103,6 +103,7 @@ impl Table {
                 "the path of a Delta table must be UTF-8".to_owned(),
             ));
         }
+
         let mut notes: HashMap<_, _> = spec
             .metadata
             .iter()
@@ -121,6 +122,7 @@ impl Table {
             schema,
             notes,
         };
+
         let find = || table.wait(load(&table.path));
         let found = match find()? {
             Some(found) => found,
@@ -130,6 +132,7 @@ impl Table {
                 Err(error) => find()?.ok_or(error)?,
             },
         };
+
         let state = found.snapshot().map_err(|error| table.failed(error))?;
         check_names(spec, &state.schema())
             .and_then(|()| check_types(spec, fields, &state.snapshot().arrow_schema()))
@@ -192,6 +195,7 @@ fn check_writable(state: &DeltaTableState) -> Result<(), String> {
     PROTOCOL
         .can_write_to(&table)
         .map_err(|error| format!("{error}; write to a new table"))?;
+
     let configuration = state.metadata().configuration();
     if let Some(key) = configuration
         .keys()
@@ -207,6 +211,7 @@ fn check_writable(state: &DeltaTableState) -> Result<(), String> {
     {
         return Err("the table uses column mapping, which is not supported".to_owned());
     }
+
     for field in state.schema().fields() {
         if let Some(key) = ["delta.invariants", "delta.generationExpression"]
             .iter()

@@ -100,6 +100,7 @@ impl Table {
                 partition,
                 ..OldFile::new(&self.sink, name, file)?
             };
+
             let Some(vector) = vector else {
                 return Ok(file);
             };
@@ -117,6 +118,7 @@ impl Table {
                 Err(ReadError::Engine(error)) => Err(error),
             }
         };
+
         files.into_par_iter().map(open).collect()
     }
 }
@@ -235,6 +237,7 @@ impl OldFile {
             // The file is older than a column of the key, which is null in all of its rows.
             return Ok(());
         }
+
         let read = stored
             .iter()
             .enumerate()
@@ -246,6 +249,7 @@ impl OldFile {
             .map(|(at, _)| at);
         let builder = self.open().map_err(failed)?.with_batch_size(SEARCHED_ROWS);
         let mask = ProjectionMask::roots(builder.parquet_schema(), read);
+
         let mut found = BooleanBufferBuilder::new(self.stored_rows());
         for batch in builder
             .with_projection(mask)
@@ -263,6 +267,7 @@ impl OldFile {
                 columns.map_err(EncodeError::from).map_err(failed)?,
                 found.len(),
             );
+
             found.append_n(batch.num_rows(), false);
             for Match { row, key, is_newer } in keys.find(new, &columns)? {
                 match (self.deleted.contains(first + row), is_newer) {
@@ -272,6 +277,7 @@ impl OldFile {
                 }
             }
         }
+
         let found = found.finish();
         if found.count_set_bits() > 0 {
             self.found = Some(
@@ -301,6 +307,7 @@ impl OldFile {
         schema: SchemaRef,
     ) -> Result<impl Iterator<Item = Result<RecordBatch, EncodeError>> + use<>, EncodeError> {
         let (found, reader, file) = (self.found.clone(), self.open()?.build()?, self.clone());
+
         let mut first = 0;
         Ok(reader.map(move |batch| {
             let batch = batch?;
@@ -314,6 +321,7 @@ impl OldFile {
                 &!&found & &file.deleted.kept(first..first + batch.num_rows())
             };
             first += batch.num_rows();
+
             let batch = filter_record_batch(&batch, &BooleanArray::new(wanted, None))?;
             let columns = schema
                 .fields()

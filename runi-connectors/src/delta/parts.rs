@@ -102,6 +102,7 @@ impl Table {
         if own.len() >= commit.files {
             return Ok(Reduced::default());
         }
+
         let search = |file: OldFile| {
             let (stored, parts) = (noted(file.metadata())?, parts(&file));
             let count = parts.iter().filter(|part| part.is_of(commit)).count();
@@ -113,6 +114,7 @@ impl Table {
             (count > 0).then(|| (file.with_found(found), parts, count))
         };
         let found = self.old_files(others)?.into_iter().filter_map(search);
+
         let mut reduced = Reduced::default();
         for (file, mut parts, count) in found {
             parts.retain(|part| !part.is_of(commit));

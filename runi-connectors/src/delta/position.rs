@@ -94,12 +94,14 @@ pub(super) fn ask<T: Send, F: Future<Output = DeltaResult<Option<T>>> + Send>(
     let Some(path) = if_found(resolved).map_err(StorageError::io("read", &path))? else {
         return Ok(None);
     };
+
     let read = async {
         let Some(table) = load(&path).await? else {
             return Ok(None);
         };
         question(table).await
     };
+
     let failed = |error| {
         io_error(&error).map_or_else(
             || StorageError::sink(sink, message(&error)),
@@ -120,6 +122,7 @@ pub(crate) fn stored_position(
         if id == NO_POSITION {
             return Ok(None);
         }
+
         let name = positions.file(id);
         Ok(Some(
             match table
@@ -133,6 +136,7 @@ pub(crate) fn stored_position(
             },
         ))
     })?;
+
     found.transpose().map_err(|name| {
         let why = format!(
             "the table lacks its file `{name}`, which tells what has been read; delete the tables of the scenario to load them anew"
@@ -162,6 +166,7 @@ pub(super) async fn outdated(table: &DeltaTable, before: DateTime<Utc>) -> Delta
         .await?;
     files.retain(|file| file.last_modified < before);
     files.sort_by_key(|file| std::cmp::Reverse(file.last_modified));
+
     let (mut current, mut outdated) = (BTreeMap::new(), Vec::new());
     for file in files {
         let name = file
@@ -181,6 +186,7 @@ pub(super) async fn outdated(table: &DeltaTable, before: DateTime<Utc>) -> Delta
             }
         }
     }
+
     Ok(outdated)
 }
 

@@ -61,8 +61,10 @@ pub(crate) fn open(
     {
         return Ok(OpenSource::empty(contract));
     }
+
     let (fields, drift) = Fields::new(spec, &shown, &log.schema)?;
     let drift = drift::check(spec, drift)?;
+
     let mut parts = Vec::new();
     for active in log
         .files
@@ -92,6 +94,7 @@ pub(crate) fn open(
             ..ParquetFile::new(spec, file, metadata, layout)
         });
     }
+
     let reader = ParquetReader::new(
         parts,
         options.rows_for(&fields.schema),
@@ -132,6 +135,7 @@ fn table(spec: &SourceSpec<'_>) -> Result<Table, StorageError> {
     };
     let shown = display_path(spec.root, &root);
     let bad = |message: String| spec.bad_input(&shown, message);
+
     let since = spec.read_before.and_then(|before| before.version(&shown));
     let log = match block_on(
         "cannot access a Delta table",
@@ -154,6 +158,7 @@ fn table(spec: &SourceSpec<'_>) -> Result<Table, StorageError> {
             return Err(io_error(&error).map_or_else(damaged, StorageError::io("read", &shown)));
         }
     };
+
     if let Some(why) = log.no_new_rows {
         return Err(bad(format!(
             "{why}, so its new rows cannot be told apart; name a column that tells how new a row is, such as `since=updated_at`, or empty \
@@ -259,6 +264,7 @@ async fn new_files(
             "is at version {newest}, but an earlier run has read version {since}"
         )));
     }
+
     let mut files = Vec::new();
     for version in since..=newest {
         let Some(entry) = table.log_store().read_commit_entry(version).await? else {
@@ -269,6 +275,7 @@ async fn new_files(
                 "no longer has version {version} in its log, so its sink may need a longer `time_travel=`"
             )));
         };
+
         for action in serde_json::Deserializer::from_slice(&entry).into_iter::<Action>() {
             match action.map_err(|error| {
                 DeltaTableError::generic(format!("cannot read version {version}: {error}"))
@@ -318,6 +325,7 @@ async fn new_files(
             }
         }
     }
+
     Ok(Ok(files))
 }
 
@@ -338,6 +346,7 @@ async fn read_log(
         },
         None => (None, None),
     };
+
     let all = || {
         let files = state.log_data();
         let file = |file: LogicalFileView| {
@@ -354,6 +363,7 @@ async fn read_log(
     };
     let mut files: Vec<ActiveFile> = new.unwrap_or_else(all);
     files.sort_by(|a, b| a.path.cmp(&b.path));
+
     let mapping = state
         .metadata()
         .configuration()

@@ -41,6 +41,7 @@ impl Table {
         staging: &mut Staging,
     ) -> Result<Replaced, StorageError> {
         let (files, newer) = self.files_with(state, keys)?;
+
         let schema = state.snapshot().arrow_schema();
         if !newer.is_empty() {
             let newer = WantedKeys::new(newer);
@@ -60,6 +61,7 @@ impl Table {
                 temp::remove(&file.staged)?;
             }
         }
+
         let vectors = self.vectors(state, &files, staging)?;
         let rest = self.write_rest(
             files.iter().filter(|file| !vectors.has(file)),
@@ -87,6 +89,7 @@ impl Table {
             .iter()
             .map(|_| staging.create().map(|(path, _)| path))
             .collect::<Result<Vec<_>, _>>()?;
+
         let write = |(group, staged): (&Vec<&OldFile>, PathBuf)| {
             let rows = group.iter().map(|file| file.count(false) as u64).sum();
             let Some(first) = group.first() else {
@@ -107,6 +110,7 @@ impl Table {
                 staged,
             )))
         };
+
         let new = groups
             .par_iter()
             .zip(staged)
@@ -155,6 +159,7 @@ pub(super) fn write_rows(
         None,
     )?);
     encoder.learn_from(files.first().map_or(&[], |file| file.first_columns()))?;
+
     let schema = Arc::new(Schema::new(fields));
     for file in files {
         for batch in file.rows(false, Arc::clone(&schema))? {

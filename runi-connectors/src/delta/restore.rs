@@ -37,6 +37,7 @@ impl Undo {
                 state.version()
             )));
         }
+
         let mut earlier = table.clone();
         if let Err(error) = earlier.load_version(version).await {
             if super::log::io_error(&error).is_some() {
@@ -47,6 +48,7 @@ impl Undo {
             );
             return Err(CommitError::Refused(why));
         }
+
         let then = earlier.snapshot()?;
         let (before, now) = (files(then), files(state));
         let missing = |from: &BTreeMap<String, Add>, other: &BTreeMap<String, Add>| -> Vec<Add> {
@@ -59,6 +61,7 @@ impl Undo {
         };
         let added = missing(&before, &now);
         check_files(table, &added, version).await?;
+
         let gone: BTreeSet<String> = missing(&now, &before)
             .into_iter()
             .map(|add| add.path)
@@ -69,6 +72,7 @@ impl Undo {
             .filter(|file| gone.contains(&*file.path()))
             .map(|file| file.remove_action(true))
             .collect();
+
         let metadata = (then.metadata() != state.metadata()).then(|| then.metadata().clone());
         let (names, runs) = undone(table, version + 1..=state.version()).await?;
         let mut marks = Vec::new();
@@ -91,6 +95,7 @@ impl Undo {
             }
             marks.push(Transaction::new(name, number.unwrap_or(UNDONE)));
         }
+
         Ok(Self {
             removed,
             added,
@@ -161,6 +166,7 @@ async fn restored_before(
         let Some(entry) = table.log_store().read_commit_entry(version).await? else {
             break;
         };
+
         let is_kept = origin >= Some(version);
         if is_commit(&String::from_utf8_lossy(&entry)) {
             // After a restore to a time, only the files tell.
@@ -169,6 +175,7 @@ async fn restored_before(
                     && has_added_file(table.snapshot()?, &actions(&entry, version)?);
             return Ok((!is_kept).then_some(origin));
         }
+
         for action in actions(&entry, version)?.iter().filter(|_| is_kept) {
             if let Some(info) = action
                 .get("commitInfo")

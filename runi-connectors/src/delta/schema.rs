@@ -60,6 +60,7 @@ fn combined(
             }
         }
     }
+
     for field in ours
         .fields()
         .filter(|field| table.field(field.name()).is_none())
@@ -75,6 +76,7 @@ fn combined(
             ..field.clone()
         });
     }
+
     if differences.is_empty() {
         return Ok(fields);
     }

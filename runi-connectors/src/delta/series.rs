@@ -85,6 +85,7 @@ impl Marks {
                 blake3::hash(format!("{}\0{sink}", batch.series).as_bytes()).to_hex()
             )
         });
+
         let numbers = batch
             .identity
             .as_ref()
@@ -172,6 +173,7 @@ impl Marks {
         let Some((name, number)) = self.last(table).await? else {
             return Ok(None);
         };
+
         let (state, log) = (table.snapshot()?, table.log_store());
         let (inputs, scenario) = self.batch.unzip();
         let last = LastBatch {
@@ -179,6 +181,7 @@ impl Marks {
             has_same_scenario: state.transaction_version(&log, scenario_of(name)).await?
                 == scenario,
         };
+
         // Earlier versions added at most one file, and did not count it.
         let files = state
             .transaction_version(&log, format!("{name}/files"))

@@ -55,6 +55,7 @@ pub(crate) fn open(
         columns::delta_fields(&spec.schema).map_err(|why| StorageError::sink(spec.name, why))?;
     let table = Table::open(spec, target, &fields)?;
     let keys = NewKeys::new(spec, &fields, staging.directory())?;
+
     // To compute the history of a row, its end is needed with the other versions.
     let is_history = matches!(spec.mode, WriteMode::History { .. });
     let ends: Option<FieldRef> = (is_history && spec.mode.delete().is_some())
@@ -68,6 +69,7 @@ pub(crate) fn open(
         partitioned_by,
         Encoding::plain(Format::parquet()),
     );
+
     Ok(Box::new(TableSink {
         table,
         files,
@@ -140,6 +142,7 @@ impl Sink<DeltaCommit> for TableSink {
             [one] => (*one).to_owned(),
             several => digest(blake3::hash(several.join("\n").as_bytes())),
         };
+
         let files = new_files(files);
         let (rows, bytes) = (
             files.iter().map(|file| file.rows).sum(),
@@ -151,6 +154,7 @@ impl Sink<DeltaCommit> for TableSink {
             digest,
             rows,
         };
+
         Ok(Box::new(StagedTable {
             published,
             table,

@@ -20,6 +20,7 @@ pub(super) fn statistics(file: &Path, rows: u64) -> String {
         .ok()
         .and_then(|file| ArrowReaderMetadata::load(&file, options).ok());
     let [mut lowest, mut highest, mut nulls] = [const { Vec::new() }; 3];
+
     if let Some(footer) = &footer {
         for name in footer
             .schema()
@@ -37,6 +38,7 @@ pub(super) fn statistics(file: &Path, rows: u64) -> String {
             highest.extend(extreme(&found.extremes, true).map(entry));
         }
     }
+
     let [lowest, highest, nulls] = [lowest, highest, nulls].map(|entries| entries.join(","));
     format!(
         r#"{{"numRecords":{rows},"minValues":{{{lowest}}},"maxValues":{{{highest}}},"nullCount":{{{nulls}}}}}"#
@@ -61,6 +63,7 @@ fn extreme(values: &ArrayRef, is_highest: bool) -> Option<String> {
             .ok()
             .map(|formatter| formatter.value(0).to_string())
     };
+
     match value.data_type() {
         DataType::Boolean => None,
         // Years with more than four digits have no form that all readers know.

@@ -105,6 +105,7 @@ impl Table {
     ) -> Result<DeltaCommit, StorageError> {
         let (path, file) = staging.create()?;
         write_synced(file, &entry.text).map_err(StorageError::io("write", &self.path))?;
+
         let (storage, files) = (storage(&self.path), change.placed());
         if runi_io::path::address(&self.path).is_some() {
             staging.uploaded(Box::new(UploadedFiles {
@@ -113,6 +114,7 @@ impl Table {
             }));
         }
         storage.prepare(&path, &files)?;
+
         let Entry {
             version,
             checkpoint_interval,
@@ -176,6 +178,7 @@ impl TableStep {
         {
             relocate(path, from, to);
         }
+
         if let Some(EntryId::File(previous)) = &mut self.previous
             && let Some(EntryId::File(found)) = entry_before(&*storage(&table.path), self.version)?
         {
@@ -192,6 +195,7 @@ impl TableStep {
             if is_next && storage.place(&files)? && storage.commit(version, &self.entry, &files)? {
                 return self.complete(&*storage, version);
             }
+
             let looked = block_on(ACCESS, self.look(&files))?;
             match looked.map_err(|error| self.change.table.failed(error))? {
                 Found::Committed(version) => return self.complete(&*storage, version),
@@ -220,6 +224,7 @@ impl TableStep {
                 }
             }
         }
+
         let busy = io::Error::new(
             io::ErrorKind::ResourceBusy,
             "other programs change the table all the time",
@@ -266,6 +271,7 @@ impl TableStep {
             .as_ref()
             .and_then(DeltaTable::version)
             .map_or(0, |version| version + 1);
+
         if let Some(version) = self
             .committed(found.as_ref(), next)
             .await?
@@ -273,6 +279,7 @@ impl TableStep {
         {
             return Ok(Found::Committed(version));
         }
+
         let storage = storage(&table.path);
         let is_lost =
             |(staged, name): &Placed| !staged.exists() && !storage.has(name).unwrap_or(true);

@@ -97,6 +97,7 @@ async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<R
             if written.is_some_and(|written| written < time.timestamp_millis()) {
                 return Ok(files);
             }
+
             let Some(removal) = action.get("remove") else {
                 continue;
             };
@@ -107,6 +108,7 @@ async fn removed_since(table: &DeltaTable, time: DateTime<Utc>) -> DeltaResult<R
             files.insert(&removal.path, removal.deletion_vector.as_ref());
         }
     }
+
     Ok(files)
 }
 

@@ -92,10 +92,12 @@ impl Table {
                 (output.add(deleted)?, file.stored_rows()),
             ))
         };
+
         let of_files: BTreeMap<_, _> = files.iter().filter_map(vector).collect();
         if of_files.is_empty() {
             return Ok(Vectors::default());
         }
+
         let (staged, file) = staging.create()?;
         write_synced(file, &output.bytes).map_err(StorageError::io("write", &self.path))?;
         Ok(Vectors {

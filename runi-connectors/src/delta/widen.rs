@@ -39,6 +39,7 @@ impl Table {
             .as_ref()
             .try_into_kernel()
             .map_err(|error| refused(error.to_string()))?;
+
         let columns: Vec<String> = wider(&fields, &state.snapshot().arrow_schema())
             .map(|(field, _)| field.name().clone())
             .collect();
@@ -50,6 +51,7 @@ impl Table {
                 "`{column}` divides the table into partitions, so it keeps its type; write to a new table"
             )));
         }
+
         let groups = if columns.is_empty() {
             Vec::new()
         } else {
@@ -67,6 +69,7 @@ impl Table {
         };
         let schema = StructType::try_new(state.schema().fields().map(field))
             .map_err(|error| refused(error.to_string()))?;
+
         // All files are replaced, and so the columns are, too.
         Ok(Widened {
             table: Self {
@@ -108,6 +111,7 @@ pub(super) fn check_types(
     let Some(contract) = contract.filter(|_| spec.mode.keeps_rows()) else {
         return Ok(());
     };
+
     let describe = |(field, column): (&FieldRef, &Field)| {
         format!(
             "`{}` is {} in the table, but {} in the sink",
@@ -120,6 +124,7 @@ pub(super) fn check_types(
     if wider.is_empty() {
         return Ok(());
     }
+
     let path = &spec.location.path;
     Err(format!(
         "{}; write the table again with the wider types: `runi table widen '{path}' {contract} --yes`",

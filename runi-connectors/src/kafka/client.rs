@@ -122,12 +122,14 @@ impl Cluster {
             );
             return Err(StorageError::environment(NO_TLS.id, message));
         }
+
         let protocol = match (&brokers.user, brokers.tls) {
             (None, false) => "plaintext",
             (None, true) => "ssl",
             (Some(_), false) => "sasl_plaintext",
             (Some(_), true) => "sasl_ssl",
         };
+
         let mut config = ClientConfig::new();
         config
             .set("bootstrap.servers", brokers.servers.join(","))
@@ -140,6 +142,7 @@ impl Cluster {
         config
             .set("log_level", "0")
             .set_log_level(RDKafkaLogLevel::Emerg);
+
         if let Some(user) = &brokers.user {
             config
                 .set("sasl.mechanism", brokers.sasl.to_ascii_uppercase())
@@ -156,6 +159,7 @@ impl Cluster {
                 std::env::var("SSL_CERT_FILE").unwrap_or_else(|_| "probe".to_owned()),
             );
         }
+
         let asker = client(&config, &[("isolation.level", "read_committed")])?;
         let (connection, brokers) = (connection.to_owned(), brokers.clone());
         Ok(Self {
@@ -305,6 +309,7 @@ impl Cluster {
             partitions
                 .iter()
                 .try_for_each(|partition| list.add_partition_offset(topic, *partition, bound))?;
+
             // The protocol has special times for both bounds, so one request to each broker is enough.
             let answer = self.asker.offsets_for_times(list, timeout)?;
             let elements = answer.elements();

@@ -77,6 +77,7 @@ impl Fetcher {
                 return Ok(earlier);
             }
         }
+
         starts.extend(
             offsets
                 .iter()
@@ -84,6 +85,7 @@ impl Fetcher {
         );
         let consumer: Arc<BaseConsumer<Events>> = Arc::new(cluster.client(SETTINGS)?);
         let failed = |error: KafkaError| cluster.failure(Some(&error), consumer.context());
+
         let (mut cursors, mut assignment) = (BTreeMap::new(), TopicPartitionList::new());
         for (partition, start) in starts {
             // Before the assignment, so that no message goes to the common queue.
@@ -104,6 +106,7 @@ impl Fetcher {
                 .add_partition_offset(topic, partition, Offset::Offset(start.cast_signed()))
                 .map_err(failed)?;
         }
+
         consumer.assign(&assignment).map_err(failed)?;
         Ok(Self {
             cursors,
@@ -129,6 +132,7 @@ impl Fetcher {
             StorageError::bug("cannot read a topic", "a partition is not assigned")
         })?;
         while consumer.poll(Duration::ZERO).is_some() {}
+
         let mut waits_since = None;
         while cursor.next < end && !messages.is_full() {
             if let Some(early) = cursor
@@ -142,6 +146,7 @@ impl Fetcher {
                 cursor.next = end;
                 break;
             }
+
             match cursor.queue.poll(Duration::from_millis(100)) {
                 Some(Ok(message)) => {
                     waits_since = None;
@@ -184,6 +189,7 @@ impl Fetcher {
                 }
             }
         }
+
         Ok(cursor.next)
     }
 }

@@ -68,6 +68,7 @@ impl Kafka {
         if let Some(open) = clusters.get(connection) {
             return Ok(Arc::clone(open));
         }
+
         let secret = |reference: &Option<String>| {
             reference
                 .as_ref()
@@ -81,6 +82,7 @@ impl Kafka {
                 registry_password.as_deref().map(Vec::as_slice),
             ))
         });
+
         let new = Arc::new(Cluster::new(
             connection,
             &login.brokers,

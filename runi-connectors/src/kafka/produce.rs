@@ -50,11 +50,13 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
     }
     let unreadable = || StorageError::io("read", &plan.file);
     let path = runi_state::path_without_links(&kafka.root, &plan.file).map_err(unreadable())?;
+
     // A journal stays while any of its outputs fails, and each run carries it out again.
     let receipt = path.with_extension("produced");
     if receipt.exists() {
         return Ok(Ending::Published);
     }
+
     let is_staged = plan.file.starts_with(".runi/");
     let file = if is_staged {
         staged::unchanged(&kafka.root, &plan.file, &plan.digest).map_err(unreadable())?
@@ -66,11 +68,13 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
             "was not written: its staged messages are gone, or were changed",
         ));
     };
+
     let (cluster, topic) = kafka.find(&plan.connection, &plan.address)?;
     // This notices dead brokers much sooner than the producer.
     if cluster.partitions(topic)?.is_none() {
         return Ok(Ending::refused("was not written: the topic was deleted"));
     }
+
     let mut idle = lock(&cluster.producer);
     // After an error it is dropped, together with the messages that it has not delivered.
     let producer = idle.take().map_or_else(|| cluster.client(SETTINGS), Ok)?;
@@ -83,6 +87,7 @@ pub(super) fn publish(plan: Plan, kafka: &Kafka) -> Result<Ending, StorageError>
         }
         return Ok(Ending::Published);
     };
+
     match error.rdkafka_error_code() {
         Some(
             code @ (Code::MessageSizeTooLarge
@@ -108,6 +113,7 @@ fn produce(
         producer.poll(timeout);
         lock(&producer.context().0).undelivered.take()
     };
+
     let (mut key, mut value) = (Vec::new(), Vec::new());
     for number in 1..=plan.messages {
         key.clear();
@@ -119,6 +125,7 @@ fn produce(
         );
         let has_key = read_part(&mut file, &mut key)?;
         let has_value = read_part(&mut file, &mut value)?;
+
         let headers = OwnedHeaders::new_with_capacity(2)
             .insert(Header {
                 key: "runi-batch",
@@ -131,6 +138,7 @@ fn produce(
         let mut record = BaseRecord::<[u8], [u8]>::to(topic).headers(headers);
         record.key = has_key.then_some(key.as_slice());
         record.payload = has_value.then_some(value.as_slice());
+
         while let Err((error, unsent)) = producer.send(record) {
             let is_full = error.rdkafka_error_code() == Some(Code::QueueFull);
             if let Some(error) = poll(PAUSE).or_else(|| (!is_full).then_some(error)) {
@@ -139,6 +147,7 @@ fn produce(
             record = unsent;
         }
     }
+
     while producer.in_flight_count() > 0 {
         if let Some(error) = poll(PAUSE) {
             return Ok(Some(error));

@@ -127,6 +127,7 @@ impl TopicLog {
             done: AtomicU64::new(0),
             total,
         };
+
         Ok(OpenSource {
             schema,
             drift,
@@ -232,6 +233,7 @@ impl Pass {
         }
         let next = self.fetch()?;
         let outline = next.as_ref().map_or(0, Messages::outline);
+
         let mut known = lock(&self.snapshot.pieces);
         match known.get(self.pieces) {
             None => known.push(outline),
@@ -244,6 +246,7 @@ impl Pass {
                 });
             }
         }
+
         if let Some(messages) = &next {
             self.hasher
                 .update(&outline.to_le_bytes())
@@ -272,10 +275,12 @@ impl Pass {
                 Some(fetcher) => fetcher,
                 None => Fetcher::at(cluster, topic, &self.left, lock(idle).take())?,
             };
+
             let mut messages = self.empty.clone();
             messages.partition = partition;
             self.left
                 .insert(partition, fetcher.fill(&mut messages, end)?..end);
+
             if size(&self.left) == 0 {
                 *lock(idle) = Some(fetcher)
             } else {

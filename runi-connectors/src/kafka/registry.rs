@@ -131,10 +131,12 @@ impl Registry {
         struct Added {
             id: u32,
         }
+
         let key = (subject(topic), text.to_owned());
         if let Some(id) = lock(&self.registered).get(&key) {
             return Ok(Ok(*id));
         }
+
         // A registry accepts a new name for a number, but readers would mix up the columns.
         if format == MessageFormat::Protobuf
             && let Some(latest) = self.latest(topic)?
@@ -149,6 +151,7 @@ impl Registry {
                 key.0
             )));
         }
+
         let body =
             serde_json::json!({ "schemaType": format.name().to_ascii_uppercase(), "schema": text })
                 .to_string();
@@ -212,6 +215,7 @@ impl Registry {
                     "a schema refers to more than {MAX_REFERENCES} others"
                 )));
             }
+
             let version = if version < 0 {
                 "latest".to_owned()
             } else {
@@ -241,6 +245,7 @@ impl Registry {
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization.as_str());
         }
+
         let answer = match body {
             Some(body) => {
                 let request = request
@@ -253,6 +258,7 @@ impl Registry {
         let mut answer = answer
             .map_err(|error| self.failure(error))?
             .map_err(|error| self.failure(error))?;
+
         let (status, bytes) = (
             answer.status(),
             answer
@@ -260,6 +266,7 @@ impl Registry {
                 .read_to_vec()
                 .map_err(|error| self.failure(error))?,
         );
+
         let parsed = if status.is_success() {
             serde_json::from_slice(&bytes).map(Ok)
         } else {

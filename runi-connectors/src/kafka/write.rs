@@ -21,6 +21,7 @@ pub(super) fn open(
             "a sink can only add messages to a topic",
         ));
     }
+
     let (cluster, name) = kafka.find(&settings.connection, address)?;
     if cluster.partitions(name)?.is_none() {
         let server = cluster.brokers.servers.first().map_or("", String::as_str);
@@ -31,6 +32,7 @@ pub(super) fn open(
             why,
         )));
     }
+
     let schema = super::encode::schema(settings.format, &spec.schema)
         .map_err(|why| StorageError::sink(spec.name, why))?;
     let (writer, directory, file) = staged::create_named(&kafka.root, "messages", |path, file| {
@@ -38,6 +40,7 @@ pub(super) fn open(
             Ok(Box::new(MessageEncoder::new(output, fields, settings)))
         })
     })?;
+
     let (connection, batch) = (settings.connection.clone(), spec.run_id.to_owned());
     let mut plan = Plan {
         connection,
@@ -52,6 +55,7 @@ pub(super) fn open(
         name.to_owned(),
         settings.format,
     );
+
     Ok(staged::sink(
         writer,
         directory,

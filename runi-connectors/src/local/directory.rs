@@ -90,6 +90,7 @@ impl PartitionStore<LocalStep> for Directory {
             self.check(staged, &target)?;
             step.files.push(FileStep::new(staged, &target)?);
         }
+
         for name in outdated {
             let path = self.0.join(name);
             files
@@ -130,12 +131,14 @@ impl DirectoryStep {
             }
             file.publish()
         };
+
         let ending = ending_of_all(self.files.iter().map(publish).collect::<Result<_, _>>()?);
         // The old rows stay until all new ones are durable.
         self.sync(self.files.iter().map(|file| file.target.as_path()))?;
         if ending != Ending::Published {
             return Ok(ending);
         }
+
         let outdated: Vec<(PathBuf, FileId)> = self
             .outdated
             .iter()
@@ -149,6 +152,7 @@ impl DirectoryStep {
             self.partitions_of(path)
                 .for_each(|partition| drop(std::fs::remove_dir(partition)));
         }
+
         self.sync(outdated.iter().map(|(path, _)| path.as_path()))?;
         Ok(ending)
     }

@@ -25,6 +25,7 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
             "the address of the store is not encrypted; use `https://`, or set `AWS_ALLOW_HTTP=true`",
         ));
     }
+
     let Some(status) = between("status code: ", ":") else {
         let (kind, why) = match request.contains("169.254.169.254")
             || request.contains("metadata.google.internal")
@@ -44,6 +45,7 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
         };
         return Some(io::Error::new(kind, why));
     };
+
     let code = between("<Code>", "</Code>");
     let answer = [
         Some(status),
@@ -53,6 +55,7 @@ pub(crate) fn failed_request(text: &str) -> Option<io::Error> {
     let answer = answer.into_iter().flatten().collect::<Vec<_>>().join(", ");
     // S3 answers 400 to an expired token, and the answer to a `HEAD` has no text that says so.
     let is_token = code.is_none_or(|code| code.contains("Token"));
+
     Some(match status.split(' ').next() {
         Some("401" | "403") => io::Error::new(
             ErrorKind::PermissionDenied,

@@ -191,12 +191,14 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Stora
             Path::parse(key(address)).map_err(|error| failed(error.to_string()))
         }
     };
+
     let mut known = lock(&STORES);
     // The address of a web server can also name a bucket behind its host.
     let bucket = Some(url[..Position::BeforePath].to_owned()).filter(|_| !is_web);
     if let Some(store) = bucket.as_ref().and_then(|bucket| known.buckets.get(bucket)) {
         return Ok((Arc::clone(store), path(Path::default())?));
     }
+
     let is_setting = |name: &str| {
         ["AWS_", "GOOGLE_", "AZURE_"]
             .iter()
@@ -209,6 +211,7 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Stora
     let mut settings: Vec<(String, String)> = settings
         .map(|(name, value)| (name.to_ascii_lowercase(), value))
         .collect();
+
     if let Some((name, _)) = settings
         .iter()
         .find(|(name, value)| !is_sendable(name, value))
@@ -225,6 +228,7 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Stora
     {
         settings.retain(|(name, _)| name != "azure_federated_token_file");
     }
+
     // Whoever writes `http://` wants it. Stores need `AWS_ALLOW_HTTP=true`.
     let plain = (url.scheme() == "http").then(|| ("allow_http".to_owned(), "true".to_owned()));
     let requests = runtime()
@@ -233,6 +237,7 @@ pub(crate) fn store(address: &str) -> Result<(Arc<dyn ObjectStore>, Path), Stora
         .clone();
     let (store, found) = connect(&url, settings.into_iter().chain(plain), requests)
         .map_err(|error| failed(error.to_string()))?;
+
     if let Some(bucket) = bucket {
         known.buckets.insert(bucket, Arc::clone(&store));
     }
@@ -287,6 +292,7 @@ fn connect(
             )
         }};
     }
+
     let (scheme, path) = ObjectStoreScheme::parse(url)?;
     let store: Arc<dyn ObjectStore> = match scheme {
         ObjectStoreScheme::AmazonS3 => build!(AmazonS3Builder, url.as_str()),

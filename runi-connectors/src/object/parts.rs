@@ -69,6 +69,7 @@ impl Content {
                     bytes: bytes.clone(),
                 });
             }
+
             match store.get_range(&path, range.clone()).await {
                 Err(object_store::Error::NotSupported { .. }) => {
                     let bytes = store.get(&path).await?.bytes().await?;
@@ -137,10 +138,12 @@ impl ReadAt for OpenObject {
         if offset >= size || buffer.is_empty() {
             return Ok(0);
         }
+
         let mut parts = lock(&self.parts);
         if let Some(read) = parts.copy(buffer, offset) {
             return Ok(read);
         }
+
         let end = if offset < parts.end { parts.end } else { size };
         let wanted = offset
             ..offset
@@ -156,6 +159,7 @@ impl ReadAt for OpenObject {
             next.map_or_else(|| self.content.request(wanted), |(_, request)| Ok(request))?;
         let read = receive(&request)?.map_err(explained)?;
         let end = read.end();
+
         parts.previous = parts.current.replace(read);
         if continues && end < parts.end {
             let following = end..end.saturating_add(parts.size).min(parts.end);

@@ -172,6 +172,7 @@ pub(crate) async fn upload(
             .await
             .map(drop);
     }
+
     let options = PutMultipartOptions {
         attributes,
         ..PutMultipartOptions::default()
@@ -180,6 +181,7 @@ pub(crate) async fn upload(
         store.put_multipart_opts(&path, options).await?,
         part_size(size),
     );
+
     let mut part = vec![0; PART];
     loop {
         let read = rows.read(&mut part).map_err(failed)?;
@@ -289,6 +291,7 @@ async fn copy(
     if size <= limit {
         return store.copy(&from, &to).await;
     }
+
     let options = PutMultipartOptions {
         attributes: found.attributes,
         ..PutMultipartOptions::default()
@@ -296,6 +299,7 @@ async fn copy(
     let part = part_size(size);
     let mut upload =
         WriteMultipart::new_with_chunk_size(store.put_multipart_opts(&to, options).await?, part);
+
     for start in (0..size).step_by(part) {
         upload.wait_for_capacity(4).await?;
         upload.put(

@@ -56,6 +56,7 @@ impl LocalStore {
                 })),
             }
         };
+
         // Other programs also write checkpoints in several files, whose names cannot be guessed.
         find(self.last.unwrap_or(first), "checkpoint.parquet")??;
         let (mut found, mut next) = (Vec::new(), first);
@@ -66,6 +67,7 @@ impl LocalStore {
                 }
                 continue;
             };
+
             // Either the log is damaged, or a writer has just added the missing entry.
             if version != next && self.last.is_none() {
                 return None;
@@ -77,6 +79,7 @@ impl LocalStore {
             );
             next = version + 1;
         }
+
         (next > first).then_some(found)
     }
 }

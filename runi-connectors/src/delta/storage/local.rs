@@ -111,6 +111,7 @@ impl Storage for Directory<'_> {
             .iter()
             .try_for_each(|path| sync_directory(path))
             .map_err(StorageError::io("write", self.0))?;
+
         let target = self.log_entry(version);
         match std::fs::hard_link(entry, &target) {
             Ok(()) => Ok(true),

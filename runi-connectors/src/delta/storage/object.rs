@@ -78,6 +78,7 @@ impl Storage for Prefix<'_> {
                 .trim_start_matches('/')
                 .to_owned()
         };
+
         // A first run uploads its files before it decides to publish, and may have been killed then.
         let is_foreign =
             |name: &String| ready(file_id(name).is_none() && name.split('/').next() != Some(NOTES));
@@ -89,6 +90,7 @@ impl Storage for Prefix<'_> {
                 .try_next()
                 .await
         });
+
         first
             .map_err(StorageError::io("read", self.0))?
             .map_or(Ok(()), |name| Err(not_empty(Path::new(self.0), &name)))

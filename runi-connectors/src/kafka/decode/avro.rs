@@ -158,6 +158,7 @@ impl<'a> Input<'a> {
         if depth > MAX_DEPTH || self.out.len() > self.limit {
             return Err("it is nested too deeply, or is too large as JSON");
         }
+
         match schema {
             Schema::Ref { name } => {
                 self.value(self.names.get(name).ok_or("a type is not defined")?, depth)

@@ -58,6 +58,7 @@ impl Batches {
         {
             return Ok(Err(refusal));
         }
+
         let row = cells.get_mut(base..).unwrap_or_default();
         if values.format != MessageFormat::Json {
             // NaN and infinity are texts here, because JSON has no such numbers.
@@ -67,6 +68,7 @@ impl Batches {
                 .filter(|(_, field)| field.data_type().is_floating());
             floats.for_each(|(cell, _)| *cell = as_csv(*cell, out));
         }
+
         for (at, part) in parts {
             let Some((cell, field)) = row.get_mut(*at).zip(schema.fields().get(*at)) else {
                 continue;
@@ -121,6 +123,7 @@ impl Piece for Batches {
         if waiting.is_empty() {
             return Ok(None);
         }
+
         let (width, partition) = (schema.fields().len(), self.messages.partition);
         let file: Arc<str> = format!("{address}/{partition}").into();
         let mut out = Vec::with_capacity(self.messages.bytes().len());
@@ -129,6 +132,7 @@ impl Piece for Batches {
             Vec::new(),
             Vec::new(),
         );
+
         for message in waiting.iter().take(*batch_rows) {
             let start = out.len();
             if start > MAX_TEXT {
@@ -151,6 +155,7 @@ impl Piece for Batches {
                 }
             }
         }
+
         let data = Buffer::from_vec(out);
         let (mut arrays, mut failures) = (Vec::with_capacity(width), Vec::new());
         for (column, field) in schema.fields().iter().enumerate() {
@@ -171,6 +176,7 @@ impl Piece for Batches {
         let batch = batch_of(Arc::clone(schema), arrays, rows.len()).map_err(
             StorageError::engine(format!("cannot build a batch of source `{source}`")),
         )?;
+
         let records = rows.len() + malformed.len();
         let part_cells = cells
             .chunks_exact(width.max(1))
@@ -191,6 +197,7 @@ impl Piece for Batches {
                 raw: Box::new(raw),
             },
         );
+
         self.next += records;
         Ok(Some(Decoded {
             rows,
@@ -226,6 +233,7 @@ impl RawRecords for Originals {
             .get(row)
             .map(|(_, span)| objects.raw(span.slice(&self.data)))
             .unwrap_or_default();
+
         for ((at, _), cell) in parts
             .iter()
             .zip(self.part_cells.iter().skip(row * parts.len()))

@@ -88,6 +88,7 @@ impl Part {
                 return Ok(Scanner::new(out, start, out.len()).whole());
             }
         };
+
         // As in a CSV file, the field decides the type.
         Ok(Ok(Cell::new(Kind::Bare, start, out.len())))
     }
@@ -103,6 +104,7 @@ impl Part {
         let start = out.len();
         let is_nested = field.data_type().is_nested();
         let mut is_json = is_nested || self == Self::KeyField && bytes.starts_with(b"{");
+
         let written = if bytes.len() > MAX_VALUE {
             Err(text::TOO_LARGE.to_owned())
         } else if *field.data_type() == DataType::BinaryView {
@@ -119,6 +121,7 @@ impl Part {
         if let Err(why) = written {
             return Ok(Err(format!("has a key that {why}")));
         }
+
         let Some(mut cell) = is_json
             .then(|| Scanner::new(out, start, out.len()).whole().ok())
             .flatten()
@@ -133,6 +136,7 @@ impl Part {
         if is_nested {
             return Ok(Ok(cell));
         }
+
         // A key is often a record. Its other entries may be sensitive, so they never take the place of a missing one.
         if self == Self::KeyField {
             let mut entry = Cell::NULL;

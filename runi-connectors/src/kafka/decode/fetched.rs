@@ -78,6 +78,7 @@ impl Messages {
             Some(start..self.data.len())
         });
         self.size += self.data.len() - start;
+
         let headers = self.header_value.and_then(|write| {
             // `rdkafka` panics if the name of a header is not UTF-8. Of several headers with one name, the last one counts.
             let all = || {
@@ -102,6 +103,7 @@ impl Messages {
             out.push(b'}');
             Some(start..out.len())
         });
+
         let offset = message.offset().cast_unsigned();
         self.list.push(Message {
             offset,

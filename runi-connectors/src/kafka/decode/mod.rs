@@ -119,6 +119,7 @@ impl Values {
         if self.format == MessageFormat::Json {
             return Ok(text::copy(framed.map_or(value, |(_, body)| body), out));
         }
+
         let Some((id, body)) = framed else {
             return Ok(Err(format!(
                 "does not start with the ID of a schema, which `format={format}` needs"
@@ -129,6 +130,7 @@ impl Values {
                 "has a schema that the registry does not know: {id}"
             )));
         };
+
         Ok(match (&*writer, self.format) {
             (Writer::Avro(_), MessageFormat::Avro)
             | (Writer::Protobuf(_), MessageFormat::Protobuf)
@@ -184,6 +186,7 @@ impl Decoder {
                 break;
             }
         }
+
         let fields = || {
             spec.contract
                 .into_iter()
@@ -197,6 +200,7 @@ impl Decoder {
         let elsewhere: Vec<&str> = fields()
             .filter(|name| Part::of(name, topic).is_some())
             .collect();
+
         let (schema, objects, drift) = runi_formats::json::open(spec, &head, &elsewhere)?;
         let (source, address, batch_rows) = (
             spec.name.into(),

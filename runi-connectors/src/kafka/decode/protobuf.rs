@@ -90,6 +90,7 @@ pub(super) fn compile(schema: &Registered) -> Result<FileDescriptor, String> {
             .chain([(MAIN.to_owned(), schema.text.clone())])
             .collect(),
     );
+
     let brackets: usize = files
         .0
         .values()
@@ -98,6 +99,7 @@ pub(super) fn compile(schema: &Registered) -> Result<FileDescriptor, String> {
     if brackets > MAX_BRACKETS {
         return Err("it is too large".to_owned());
     }
+
     stacker::grow((2 << 20) + brackets * STACK_PER_BRACKET, || {
         let mut compiler = protox::Compiler::with_file_resolver(files);
         compiler
@@ -167,6 +169,7 @@ fn message(decoded: &DynamicMessage, out: &mut Vec<u8>, limit: usize) {
             .and_then(|found| found.as_i64().or_else(|| found.as_i32().map(i64::from)))
             .unwrap_or_default()
     };
+
     match descriptor.full_name() {
         _ if out.len() > limit => {}
         "google.protobuf.Timestamp" => text::instant(

@@ -76,10 +76,12 @@ pub(super) fn decimal(unscaled: &[u8], scale: i64, out: &mut Vec<u8>) {
         );
     };
     end.copy_from_slice(unscaled);
+
     let text = i256::from_be_bytes(bytes).to_string();
     let (sign, digits) = text
         .strip_prefix('-')
         .map_or(("", text.as_str()), |digits| ("-", digits));
+
     match usize::try_from(scale) {
         Ok(0) => plain(&text, out),
         Ok(places @ 1..=80) => {

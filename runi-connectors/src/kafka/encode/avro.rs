@@ -36,6 +36,7 @@ fn is_union(field: &Field) -> bool {
 fn nullable(field: &Field, name: &str, namespace: &str) -> Result<Value, String> {
     let logical = |ty: &str, logical: &str| json!({ "type": ty, "logicalType": logical });
     let decimal = |precision: u8, scale: i8| json!({ "type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale });
+
     let ty = match field.data_type() {
         DataType::Null => json!("null"),
         DataType::Boolean => json!("boolean"),
@@ -74,6 +75,7 @@ fn nullable(field: &Field, name: &str, namespace: &str) -> Result<Value, String>
         DataType::Struct(fields) => record(&format!("{name}_record"), namespace, fields)?,
         _ => return Err(unsupported(field)),
     };
+
     Ok(if is_union(field) {
         json!(["null", ty])
     } else {

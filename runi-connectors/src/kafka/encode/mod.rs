@@ -86,10 +86,12 @@ impl Encoder for MessageEncoder {
         let keys = keys
             .map(|keys| cast(&keys?, &DataType::Binary))
             .transpose()?;
+
         let deleted = self
             .fields
             .find(DELETED)
             .and_then(|(at, _)| columns.get(at)?.as_boolean_opt().cloned());
+
         if format == MessageFormat::Json {
             columns = columns
                 .into_iter()
@@ -104,6 +106,7 @@ impl Encoder for MessageEncoder {
         let mut json = (format == MessageFormat::Json)
             .then(|| make_encoder(&field, &all, &options))
             .transpose()?;
+
         let (mut buffer, mut value) = (Vec::new(), Vec::new());
         for row in 0..rows {
             value.clear();
@@ -116,6 +119,7 @@ impl Encoder for MessageEncoder {
                 && deleted
                     .as_ref()
                     .is_some_and(|deleted| deleted.is_valid(row) && deleted.value(row));
+
             match &mut json {
                 _ if is_tombstone => {}
                 Some(json) => json.encode(row, &mut value),
@@ -126,11 +130,13 @@ impl Encoder for MessageEncoder {
                 let why = "a row has more than 1 MB, which brokers refuse; shorten it in a step, or quarantine such rows with a rule";
                 return Err(EncodeError::Unsupported(why.to_owned()));
             }
+
             for part in [key, (!is_tombstone).then_some(value.as_slice())] {
                 buffer.extend(part.map_or(NULL, |part| part.len() as u32).to_le_bytes());
                 buffer.extend_from_slice(part.unwrap_or_default());
             }
         }
+
         Ok(self.output.write_all(&buffer)?)
     }
 

@@ -34,6 +34,7 @@ fn message(name: &str, fields: &Fields, indent: &str) -> Result<String, String> 
                 .map(str::to_owned)
                 .ok_or_else(|| unsupported(field)),
         };
+
         let ty = match field.data_type() {
             DataType::List(item) => format!("repeated {}", name_of(item)?),
             DataType::Map(entries, _) => format!(
@@ -44,6 +45,7 @@ fn message(name: &str, fields: &Fields, indent: &str) -> Result<String, String> 
         };
         lines += &format!("{indent}  {ty} {} = {tag};\n", field.name());
     }
+
     Ok(format!(
         "{indent}message {name} {{\n{lines}{nested}{indent}}}\n"
     ))
@@ -90,6 +92,7 @@ fn write_value(tag: u32, array: &dyn Array, row: usize, to: &mut Vec<u8>) -> Res
     if array.is_null(row) {
         return Err("an item is null, which Protobuf cannot hold; remove it in a step, or write `format=avro`".to_owned());
     }
+
     let mut inner = Vec::new();
     match (array.data_type(), number(array, row)) {
         // Negative numbers and those above `i64::MAX` have the same bits as `int64`.
@@ -140,6 +143,7 @@ fn write_value(tag: u32, array: &dyn Array, row: usize, to: &mut Vec<u8>) -> Res
             to,
         ),
     }
+
     Ok(())
 }
 
