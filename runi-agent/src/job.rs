@@ -70,14 +70,18 @@ pub(crate) fn directory_ids(directories: &[DataDirectory]) -> HashMap<String, St
 pub(crate) fn out_of_reach(
     start: &Start,
     pipelines: &[Pipeline],
-    places: &MountPlan,
+    mount_plan: &MountPlan,
 ) -> Vec<String> {
     let unseen = |UsedDirectory {
                       scenario,
                       id,
                       agent,
                   }: &UsedDirectory| {
-        let file = places.root.join(runi_state::DIRECTORY).join(IDS).join(id);
+        let file = mount_plan
+            .root
+            .join(runi_state::DIRECTORY)
+            .join(IDS)
+            .join(id);
         (pipelines.iter().any(|pipeline| pipeline.slug == *scenario) && !file.exists()).then(|| {
             format!(
                 "`{scenario}` has run on `{agent}` in a data directory that this agent does not see; move all of it into one that the agents \
@@ -92,7 +96,7 @@ pub(crate) fn out_of_reach(
         .iter()
         .filter_map(unseen)
         .chain(start.doubts.iter().cloned());
-    let untold = places
+    let untold = mount_plan
         .untold
         .iter()
         .map(|reader| format!("--untold={reader}"));

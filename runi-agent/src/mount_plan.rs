@@ -79,10 +79,11 @@ impl MountPlan {
         let Some(root) = allowed.first() else {
             return Err(MountError::NoDataDirectory(run.herd.clone()));
         };
+
         // By the path in the slice.
         let mut found: BTreeMap<PathBuf, Mount> = BTreeMap::new();
         let mut inputs = Vec::new();
-        let mut add = |path: &Path, writable: bool| -> Result<(), MountError> {
+        let add = |path: &Path, writable: bool| -> Result<(), MountError> {
             let target =
                 normal(&root.join(path)).ok_or_else(|| MountError::PathEscapes(path.to_owned()))?;
             let Some(base) = allowed.iter().find(|base| target.starts_with(base)) else {
@@ -98,6 +99,7 @@ impl MountPlan {
             {
                 return Err(MountError::Reserved(path.to_owned()));
             }
+
             if writable {
                 create(base, &target)?;
             } else {
@@ -117,35 +119,9 @@ impl MountPlan {
             mount.writable |= writable;
             Ok(())
         };
-        let is_local = |path: &&str| scheme(path).is_none();
-        for (path, format) in pipeline.inputs().filter(|(path, _)| is_local(path)) {
-            // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the journal
-            // is beside the file.
-            let directory = Path::new(path)
-                .ancestors()
-                .nth(2)
-                .filter(|_| format == RecordFormat::Database);
-            add(directory.unwrap_or_else(|| known_part(path)), false)?;
-        }
-        let alerts = pipeline.alerts.iter().map(|alert| alert.target.as_str());
-        let sinks = pipeline
-            .sinks
-            .iter()
-            .map(|sink| sink.location.database_file().unwrap_or(&sink.location.path));
-        for path in sinks.chain(alerts).filter(is_local) {
-            let known = known_part(path);
-            add(
-                if known == Path::new(path) {
-                    known.parent().unwrap_or(Path::new(""))
-                } else {
-                    known
-                },
-                true,
-            )?;
-        }
-        if !outputs.is_empty() && is_local(&outputs) {
-            add(Path::new(outputs), true)?;
-        }
+
+        visit_local_paths(pipeline, outputs, add)?;
+
         // Each scenario has its own state. Otherwise it could read what others have quarantined,
         // and would complete their unfinished runs.
         let mut states = vec![state(
@@ -186,16 +162,16 @@ impl MountPlan {
         let is_own = |pipeline: &Pipeline| pipeline.herd_in(&run.workspace) == run.herd;
         let (mut root, mut data, mut states) = (PathBuf::new(), BTreeSet::new(), BTreeSet::new());
         for pipeline in pipelines.iter().filter(|pipeline| is_own(pipeline)) {
-            let (mut places, own) = (
+            let (mut mount_plan, own) = (
                 Self::of(pipeline, run, outputs, directories)?,
                 pipeline.cluster_state(&run.workspace),
             );
-            places
+            mount_plan
                 .mounts
-                .retain(|mount| mount.target != places.root.join(runi_state::DIRECTORY));
-            states.insert(state(&places.root, &own, &places.root, &own)?);
-            data.extend(places.mounts);
-            root = places.root;
+                .retain(|mount| mount.target != mount_plan.root.join(runi_state::DIRECTORY));
+            states.insert(state(&mount_plan.root, &own, &mount_plan.root, &own)?);
+            data.extend(mount_plan.mounts);
+            root = mount_plan.root;
         }
 
         // A scenario of another herd must not take a changed file for a new one. Nothing else of
@@ -356,6 +332,46 @@ fn normal(path: &Path) -> Option<PathBuf> {
     Some(normal)
 }
 
+/// Calls `add` with each local path that a scenario uses, and whether it is written.
+fn visit_local_paths(
+    pipeline: &Pipeline,
+    outputs: &str,
+    mut add: impl FnMut(&Path, bool) -> Result<(), MountError>,
+) -> Result<(), MountError> {
+    let is_local = |path: &&str| scheme(path).is_none();
+    for (path, format) in pipeline.inputs().filter(|(path, _)| is_local(path)) {
+        // The path is `DIRECTORY/FILE/TABLE`. The run needs the directory, because the journal
+        // is beside the file.
+        let directory = Path::new(path)
+            .ancestors()
+            .nth(2)
+            .filter(|_| format == RecordFormat::Database);
+        add(directory.unwrap_or_else(|| known_part(path)), false)?;
+    }
+
+    let alerts = pipeline.alerts.iter().map(|alert| alert.target.as_str());
+    let sinks = pipeline
+        .sinks
+        .iter()
+        .map(|sink| sink.location.database_file().unwrap_or(&sink.location.path));
+    for path in sinks.chain(alerts).filter(is_local) {
+        let known = known_part(path);
+        add(
+            if known == Path::new(path) {
+                known.parent().unwrap_or(Path::new(""))
+            } else {
+                known
+            },
+            true,
+        )?;
+    }
+
+    if !outputs.is_empty() && is_local(&outputs) {
+        add(Path::new(outputs), true)?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -386,7 +402,7 @@ mod tests {
                 nodes,
                 ..Pipeline::new("a", Origin::default(), "dev")
             };
-            MountPlan::of(&pipeline, &Run::default(), "", &data).map(|places| places.mounts)
+            MountPlan::of(&pipeline, &Run::default(), "", &data).map(|mount_plan| mount_plan.mounts)
         };
 
         assert_eq!(read("data/missing.csv").unwrap().len(), 1);

@@ -148,13 +148,7 @@ async fn execute(
 ) -> Result<AttemptOutcome, LaunchError> {
     end_of_interval(run, cancelled.clone()).await;
     let begin = Instant::now();
-    let places = match pipelines.first() {
-        Some(_) if run.job().is_for_herd() => {
-            MountPlan::of_herd(pipelines, run, &start.outputs, &agent.options.data)?
-        }
-        Some(pipeline) => MountPlan::of(pipeline, run, &start.outputs, &agent.options.data)?,
-        None => return Err(LaunchError::MissingScenario),
-    };
+    let mount_plan = plan_mounts(agent, run, pipelines, &start.outputs)?;
 
     // Other systems have no limits, so the run computes all steps itself.
     if cfg!(target_os = "linux") {
@@ -177,40 +171,31 @@ async fn execute(
     #[cfg(not(unix))]
     let socket = None;
 
-    let out_of_reach = job::out_of_reach(&start, pipelines, &places);
+    let out_of_reach = job::out_of_reach(&start, pipelines, &mount_plan);
     let domain = pipelines
         .first()
         .and_then(|pipeline| pipeline.domain.clone())
         .unwrap_or_default();
-    let follower = if run.following.is_some() {
-        Some(StreamSupervisor::new(&places.inputs, domain).await)
+    let supervisor = if run.following.is_some() {
+        Some(StreamSupervisor::new(&mount_plan.inputs, domain).await)
     } else {
         None
     };
 
     let has_network = start.network;
-    let mut slice = slice(agent, start, run, archive, places, &limits, socket);
+    let mut slice = slice(agent, start, run, archive, mount_plan, &limits, socket);
     slice.arguments.extend(out_of_reach);
     slice.groups.clone_from(&groups.paths);
     mount_step_sockets(&mut slice, steps);
 
     let (mut child, stdin) = spawn(agent, slice, Stdio::piped()).await?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-    let output = async {
-        let mut output = String::new();
-        match (stdout, &follower) {
-            (Some(stdout), Some(follower)) => {
-                output = follower.attend(agent, run, stdout, cancelled.clone()).await
-            }
-            (Some(stdout), None) => _ = stdout.take(MAX_OUTPUT).read_to_string(&mut output).await,
-            (None, _) => {}
-        }
-        output
-    };
+    let output = read_report(agent, run, stdout, supervisor.as_ref(), cancelled.clone());
 
-    let stopped = follower
-        .as_ref()
-        .map_or_else(|| cancelled.clone(), |follower| follower.stop.subscribe());
+    let stopped = supervisor.as_ref().map_or_else(
+        || cancelled.clone(),
+        |supervisor| supervisor.stop.subscribe(),
+    );
     // Measure before the log is flushed, so that waiting for the cluster is not billed.
     let measured = async {
         (
@@ -250,6 +235,41 @@ async fn execute(
     } else {
         end
     })
+}
+
+/// Reads the final report of a slice. For a stream, also forwards its progress.
+async fn read_report(
+    agent: &Agent,
+    run: &Run,
+    stdout: Option<tokio::process::ChildStdout>,
+    supervisor: Option<&StreamSupervisor>,
+    cancelled: watch::Receiver<bool>,
+) -> String {
+    let mut output = String::new();
+    match (stdout, supervisor) {
+        (Some(stdout), Some(supervisor)) => {
+            output = supervisor.attend(agent, run, stdout, cancelled).await
+        }
+        (Some(stdout), None) => _ = stdout.take(MAX_OUTPUT).read_to_string(&mut output).await,
+        (None, _) => {}
+    }
+    output
+}
+
+fn plan_mounts(
+    agent: &Agent,
+    run: &Run,
+    pipelines: &[Pipeline],
+    outputs: &str,
+) -> Result<MountPlan, LaunchError> {
+    let mount_plan = match pipelines.first() {
+        Some(_) if run.job().is_for_herd() => {
+            MountPlan::of_herd(pipelines, run, outputs, &agent.options.data)?
+        }
+        Some(pipeline) => MountPlan::of(pipeline, run, outputs, &agent.options.data)?,
+        None => return Err(LaunchError::MissingScenario),
+    };
+    Ok(mount_plan)
 }
 
 /// A run rejects an interval that has not ended by its own clock. At midnight, the leader may be a
@@ -414,11 +434,11 @@ fn slice(
     start: Start,
     run: &Run,
     archive: &Path,
-    places: MountPlan,
+    mount_plan: MountPlan,
     limits: &Resources,
     socket: Option<PathBuf>,
 ) -> Slice {
-    let mut mounts = places.mounts;
+    let mut mounts = mount_plan.mounts;
     mounts.push(shown(archive, ARCHIVE));
     let mut files = BTreeMap::from([
         (PathBuf::from(POLICY), start.policy.into_bytes()),
@@ -450,6 +470,35 @@ fn slice(
         files.insert("/etc/nsswitch.conf".into(), b"hosts: files\n".to_vec());
     }
 
+    let arguments = command_line(run, limits);
+    let request = start
+        .job
+        .map(|request| (JOB_REQUEST.to_owned(), request.encode_to_vec()));
+
+    Slice {
+        root: mount_plan.root,
+        mounts,
+        mount_point: agent.options.directory.join("root"),
+        groups: Vec::new(),
+        hostname: run.scenario.chars().take(63).collect(),
+        network: start.network,
+        hosts: start.hosts,
+        temporary: limits.memory / 2,
+        files,
+        arguments,
+        steps: BTreeMap::new(),
+        written: start.written,
+        secrets: start
+            .secrets
+            .into_iter()
+            .map(|(reference, value)| (reference, value.to_vec()))
+            .chain(request)
+            .collect(),
+    }
+}
+
+/// The `runi` arguments that the slice executes.
+fn command_line(run: &Run, limits: &Resources) -> Vec<String> {
     let artifact = format!("{ARCHIVE}@{}", run.artifact);
     let memory = engine_memory(limits).to_string();
     // Only the scenario itself needs its files and secrets, not the whole workspace.
@@ -490,36 +539,12 @@ fn slice(
         ])
         .map(str::to_owned);
 
-    let request = start
-        .job
-        .map(|request| (JOB_REQUEST.to_owned(), request.encode_to_vec()));
     let variables = run
         .overrides
         .iter()
         .filter_map(Override::variable)
         .map(|(name, value)| format!("--var={name}={value}"));
-    let arguments = arguments.chain(variables).collect();
-
-    Slice {
-        root: places.root,
-        mounts,
-        mount_point: agent.options.directory.join("root"),
-        groups: Vec::new(),
-        hostname: run.scenario.chars().take(63).collect(),
-        network: start.network,
-        hosts: start.hosts,
-        temporary: limits.memory / 2,
-        files,
-        arguments,
-        steps: BTreeMap::new(),
-        written: start.written,
-        secrets: start
-            .secrets
-            .into_iter()
-            .map(|(reference, value)| (reference, value.to_vec()))
-            .chain(request)
-            .collect(),
-    }
+    arguments.chain(variables).collect()
 }
 
 /// Waits for the end, and returns the CPU time in milliseconds. A cancelled run is asked to stop,

@@ -77,28 +77,7 @@ pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> St
         )
     });
 
-    let budget = |budget: &Budget| {
-        let is_reached = |limit: f64| limit > 0.0 && budget.spent >= limit;
-        let state = html! {
-            @if is_reached(budget.stop) { span.badge.failed { "No run starts" } }
-            @else if is_reached(budget.warn) { span.badge.warning { "Warning" } }
-            @else { span.badge.good { "Within its budget" } }
-        };
-        let limit = |limit: f64| {
-            text(if limit > 0.0 {
-                money(limit)
-            } else {
-                String::new()
-            })
-        };
-        [
-            text(&budget.herd),
-            state,
-            text(money(budget.spent)),
-            limit(budget.warn),
-            limit(budget.stop),
-        ]
-    };
+    let budget = |budget| budget_row(budget, money);
 
     let link = |to: &str, by_dataset: bool| {
         with_query(
@@ -131,4 +110,27 @@ pub fn cost(site: &PageContext<'_>, report: &CostReport, by_dataset: bool) -> St
         }
     };
     site.page(PageName::Cost, "Cost", &content)
+}
+
+fn budget_row(budget: &Budget, money: impl Fn(f64) -> String) -> [Markup; 5] {
+    let is_reached = |limit: f64| limit > 0.0 && budget.spent >= limit;
+    let state = html! {
+        @if is_reached(budget.stop) { span.badge.failed { "No run starts" } }
+        @else if is_reached(budget.warn) { span.badge.warning { "Warning" } }
+        @else { span.badge.good { "Within its budget" } }
+    };
+    let limit = |limit: f64| {
+        text(if limit > 0.0 {
+            money(limit)
+        } else {
+            String::new()
+        })
+    };
+    [
+        text(&budget.herd),
+        state,
+        text(money(budget.spent)),
+        limit(budget.warn),
+        limit(budget.stop),
+    ]
 }

@@ -97,6 +97,73 @@ pub fn write_all<E>(
         now,
         shows: &|_| true,
     };
+    let LocalHistory { runs, outcomes } = write_runs(&site, catalog, records, write)?;
+
+    let unknown = RunOutcomes::default();
+    let outcome = |dataset: &Dataset| {
+        dataset
+            .writer
+            .as_ref()
+            .and_then(|writer| outcomes.get(writer.scenario.as_str()))
+            .unwrap_or(&unknown)
+    };
+    let rows: Vec<DatasetRow<'_>> = catalog
+        .datasets
+        .iter()
+        .map(|dataset| DatasetRow {
+            catalog,
+            dataset,
+            outcome: outcome(dataset),
+        })
+        .collect();
+
+    for (at, row) in rows.iter().enumerate() {
+        let own = row
+            .dataset
+            .scenarios()
+            .filter_map(|scenario| runs.get(scenario.as_str()))
+            .flatten();
+        let history = DatasetHistory {
+            runs: newest(own, RUNS_OF_SCENARIO),
+            ..DatasetHistory::default()
+        };
+        let page = super::dataset(&site, *row, at, &history, &|other| {
+            Health::of(other, outcome(other), now).0
+        });
+        write(&PageName::Dataset(&row.dataset.id).file(), &page)?;
+        write(
+            &PageName::Columns(&row.dataset.id).file(),
+            &super::columns(&site, catalog, row.dataset, at),
+        )?;
+    }
+
+    write(
+        &PageName::Runs.file(),
+        &super::runs(&site, &newest(runs.values().flatten(), RUNS), ""),
+    )?;
+    write(
+        &PageName::Quarantine.file(),
+        &super::quarantine(&site, &rows),
+    )?;
+    write(
+        &PageName::Datasets.file(),
+        &super::datasets(&site, &rows, ""),
+    )
+}
+
+/// The recent runs and their outcomes, by scenario.
+struct LocalHistory<'r> {
+    runs: BTreeMap<&'r str, Vec<RunSummary>>,
+    outcomes: BTreeMap<&'r str, RunOutcomes>,
+}
+
+/// Writes a page for each recent run.
+fn write_runs<'r, E>(
+    site: &PageContext<'_>,
+    catalog: &Catalog,
+    records: &'r [RunRecord],
+    write: &mut dyn FnMut(&str, &str) -> Result<(), E>,
+) -> Result<LocalHistory<'r>, E> {
     let herds: BTreeMap<&String, &String> = catalog
         .datasets
         .iter()
@@ -150,7 +217,7 @@ pub fn write_all<E>(
 
         if known.len() < RUNS_OF_SCENARIO && known.iter().all(|run| run.id != record.run_id) {
             let run = described(record, catalog, herd);
-            write(&file, &super::run(&site, &run, Some(catalog), &[]))?;
+            write(&file, &super::run(site, &run, Some(catalog), &[]))?;
             let summary = summarize(&run);
             if is_current && outcome.last.is_none() && run.state() != State::Cancelled {
                 outcome.last = Some(summary.clone());
@@ -159,56 +226,7 @@ pub fn write_all<E>(
         }
     }
 
-    let unknown = RunOutcomes::default();
-    let outcome = |dataset: &Dataset| {
-        dataset
-            .writer
-            .as_ref()
-            .and_then(|writer| outcomes.get(writer.scenario.as_str()))
-            .unwrap_or(&unknown)
-    };
-    let rows: Vec<DatasetRow<'_>> = catalog
-        .datasets
-        .iter()
-        .map(|dataset| DatasetRow {
-            catalog,
-            dataset,
-            outcome: outcome(dataset),
-        })
-        .collect();
-
-    for (at, row) in rows.iter().enumerate() {
-        let own = row
-            .dataset
-            .scenarios()
-            .filter_map(|scenario| runs.get(scenario.as_str()))
-            .flatten();
-        let history = DatasetHistory {
-            runs: newest(own, RUNS_OF_SCENARIO),
-            ..DatasetHistory::default()
-        };
-        let page = super::dataset(&site, *row, at, &history, &|other| {
-            Health::of(other, outcome(other), now).0
-        });
-        write(&PageName::Dataset(&row.dataset.id).file(), &page)?;
-        write(
-            &PageName::Columns(&row.dataset.id).file(),
-            &super::columns(&site, catalog, row.dataset, at),
-        )?;
-    }
-
-    write(
-        &PageName::Runs.file(),
-        &super::runs(&site, &newest(runs.values().flatten(), RUNS), ""),
-    )?;
-    write(
-        &PageName::Quarantine.file(),
-        &super::quarantine(&site, &rows),
-    )?;
-    write(
-        &PageName::Datasets.file(),
-        &super::datasets(&site, &rows, ""),
-    )
+    Ok(LocalHistory { runs, outcomes })
 }
 
 /// IDs sort by time.

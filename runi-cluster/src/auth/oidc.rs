@@ -289,6 +289,32 @@ pub(crate) fn confirm(
         }
     }
 
+    let name = account_name(provider, text)?;
+
+    let claimed = match claims.get(or(&provider.groups_claim, "groups")) {
+        Some(Value::Array(groups)) => groups
+            .iter()
+            .filter_map(|group| Some(group.as_str()?.to_owned()))
+            .collect::<Vec<_>>(),
+        Some(Value::String(group)) => vec![group.clone()],
+        _ => Vec::new(),
+    };
+    // Roles cannot name other groups.
+    let claimed = claimed
+        .into_iter()
+        .filter(|group| is_name(group))
+        .take(MAX_GROUPS);
+    Ok(VerifiedIdentity {
+        name,
+        groups: provider.groups.iter().cloned().chain(claimed).collect(),
+    })
+}
+
+/// Derives the account name. `text` returns a claim, or an empty string if it is missing.
+fn account_name(
+    provider: &Provider,
+    text: impl Fn(&str) -> String,
+) -> Result<String, IdTokenError> {
     let name_claim = or(
         &provider.name_claim,
         if provider.issuer == Identity::GITHUB {
@@ -315,24 +341,7 @@ pub(crate) fn confirm(
     if !is_name(&name) {
         return Err(IdTokenError::InvalidName);
     }
-
-    let claimed = match claims.get(or(&provider.groups_claim, "groups")) {
-        Some(Value::Array(groups)) => groups
-            .iter()
-            .filter_map(|group| Some(group.as_str()?.to_owned()))
-            .collect::<Vec<_>>(),
-        Some(Value::String(group)) => vec![group.clone()],
-        _ => Vec::new(),
-    };
-    // Roles cannot name other groups.
-    let claimed = claimed
-        .into_iter()
-        .filter(|group| is_name(group))
-        .take(MAX_GROUPS);
-    Ok(VerifiedIdentity {
-        name,
-        groups: provider.groups.iter().cloned().chain(claimed).collect(),
-    })
+    Ok(name)
 }
 
 fn or<'t>(text: &'t str, default: &'t str) -> &'t str {

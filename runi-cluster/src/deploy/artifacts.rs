@@ -203,17 +203,7 @@ impl ArtifactStore {
             ));
         }
 
-        let blob = blake3::hash(&archive).to_hex().to_string();
-        let mut parts = 0;
-        for part in archive.chunks(PART) {
-            self.barn
-                .commit(
-                    Transaction::default()
-                        .put(&BLOBS.key(&format!("{blob}/{parts:06}")), &part.to_vec()),
-                )
-                .await?;
-            parts += 1;
-        }
+        let (blob, parts) = self.write_blob(&archive).await?;
 
         let stored = StoredArtifact {
             blob,
@@ -227,6 +217,22 @@ impl ArtifactStore {
         let transaction = record(Transaction::default().try_put(&key, &stored)?, by, action)?;
         self.barn.commit(transaction).await?;
         Ok(described)
+    }
+
+    /// Stores an archive in chunks. Returns its hash and the number of chunks.
+    async fn write_blob(&self, archive: &[u8]) -> Result<(String, usize), BarnError> {
+        let blob = blake3::hash(archive).to_hex().to_string();
+        let mut parts = 0;
+        for part in archive.chunks(PART) {
+            self.barn
+                .commit(
+                    Transaction::default()
+                        .put(&BLOBS.key(&format!("{blob}/{parts:06}")), &part.to_vec()),
+                )
+                .await?;
+            parts += 1;
+        }
+        Ok((blob, parts))
     }
 
     /// How many parts an account has uploaded in the last day. Others are removed if nobody applies

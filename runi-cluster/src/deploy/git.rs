@@ -140,10 +140,12 @@ pub(crate) fn check_settings(repository: &Repository) -> Result<(), RepositoryEr
     {
         return Err(RepositoryError::CredentialsInUrl);
     }
+
     // Git parses URLs differently, and must arrive at the same host.
     if parsed.as_str() != url {
         return Err(RepositoryError::NonCanonicalUrl(parsed));
     }
+
     let is_plain = |part: &str| {
         !part.is_empty()
             && !part.starts_with(['-', '.'])

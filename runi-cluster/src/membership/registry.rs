@@ -176,6 +176,7 @@ impl NodeRegistry {
                 .raft_id
                 .is_some_and(|id| self.barn.servers().addresses.contains_key(&id))
         };
+
         let attempt = format!(
             "{join_token_key}/{}",
             blake3::hash(request.attempt.as_bytes())
@@ -226,6 +227,7 @@ impl NodeRegistry {
                         .require(&join_token_key, invited)
                         .try_put(&join_token_key, &used)?;
                 }
+
                 let transaction = record(transaction, &request.name, "joined the cluster")?;
                 if !self.barn.commit(transaction).await?.committed {
                     return Err(taken());
@@ -233,12 +235,18 @@ impl NodeRegistry {
                 node
             }
         };
+
+        self.join_response(&request.name, node)
+    }
+
+    /// Issues the credentials of an admitted node.
+    fn join_response(&self, name: &str, node: NodeRecord) -> Result<JoinResponse, Status> {
         let NodeRecord {
             raft_id, serial, ..
         } = node;
         let certificate = self
             .authority
-            .issue(&request.name, &serial, raft_id.is_some(), &[])?
+            .issue(name, &serial, raft_id.is_some(), &[])?
             .to_certificate();
         Ok(JoinResponse {
             serial,

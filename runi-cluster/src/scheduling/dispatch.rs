@@ -86,17 +86,7 @@ pub(crate) async fn dispatch(
     );
 
     if !secrets.is_empty() {
-        let names: Vec<String> = secrets
-            .keys()
-            .map(|reference| format!("`{reference}`"))
-            .collect();
-        let action = format!(
-            "got {} for the run {} of `{}`",
-            names.join(", "),
-            run.id,
-            run.scenario
-        );
-        transaction = record_for(only(&run.herd), transaction, &agent, action)?;
+        transaction = audit_secret_access(transaction, &run, secrets.keys())?;
     }
 
     let directories = controller.runs.used_directories(&run)?;
@@ -137,6 +127,33 @@ pub(crate) async fn dispatch(
         written,
     };
 
+    send_order(controller, run, order).await
+}
+
+fn audit_secret_access<'s>(
+    transaction: Transaction,
+    run: &Run,
+    references: impl Iterator<Item = &'s String>,
+) -> Result<Transaction, BarnError> {
+    let names: Vec<String> = references
+        .map(|reference| format!("`{reference}`"))
+        .collect();
+    let action = format!(
+        "got {} for the run {} of `{}`",
+        names.join(", "),
+        run.id,
+        run.scenario
+    );
+    record_for(only(&run.herd), transaction, &run.agent, action)
+}
+
+/// Sends the start order of a run that is already stored as running.
+async fn send_order(
+    controller: &Controller,
+    mut run: Run,
+    order: api::Start,
+) -> Result<(), BarnError> {
+    let agent = run.agent.clone();
     if !controller.agents.send(
         &agent,
         Order {

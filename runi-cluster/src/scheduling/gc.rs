@@ -102,6 +102,27 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
     unused.extend(cost::unused(barn)?);
     unused.extend(unused_totals(barn)?);
 
+    unused.extend(unused_releases(barn, now)?);
+
+    for keys in unused.chunks(BATCH) {
+        barn.commit(
+            keys.iter()
+                .fold(Transaction::default(), |transaction, key| {
+                    transaction.remove(key)
+                }),
+        )
+        .await?;
+    }
+
+    if !unused.is_empty() {
+        tracing::debug!(keys = unused.len(), "removed what nobody needs any more");
+    }
+    Ok(())
+}
+
+/// The keys of old releases, and of the artifacts that nothing refers to.
+fn unused_releases(barn: &Barn, now: SystemTime) -> Result<Vec<String>, BarnError> {
+    let mut unused = Vec::new();
     let mut releases: BTreeMap<String, usize> = BTreeMap::new();
     let mut used: BTreeSet<String> = BTreeSet::new();
     // The newest ones come first.
@@ -148,20 +169,7 @@ pub(crate) async fn collect_garbage(barn: &Barn) -> Result<(), BarnError> {
         }
     }
 
-    for keys in unused.chunks(BATCH) {
-        barn.commit(
-            keys.iter()
-                .fold(Transaction::default(), |transaction, key| {
-                    transaction.remove(key)
-                }),
-        )
-        .await?;
-    }
-
-    if !unused.is_empty() {
-        tracing::debug!(keys = unused.len(), "removed what nobody needs any more");
-    }
-    Ok(())
+    Ok(unused)
 }
 
 #[cfg(test)]

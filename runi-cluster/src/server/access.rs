@@ -1,14 +1,14 @@
 //! Authenticates every request, by mTLS for nodes and by bearer token for users. The default is to
 //! deny.
 //!
-//! | Calls | Who |
+//! | Endpoint | Credential |
 //! |---|---|
-//! | between servers | nodes whose certificate says that they are servers |
-//! | of `Agents` | nodes whose certificate says that they have an agent, unless they were removed |
-//! | of `Nodes` | owners of a join token, which the service itself checks |
-//! | of `Logins`, `/health`, `/openapi.json`, `/.well-known` | everybody |
-//! | of `/dashboard` | everybody; each page is a call with the token of the browser |
-//! | all others | owners of a token |
+//! | Raft transport | a server certificate |
+//! | `Agents` | the certificate of a registered node |
+//! | `Nodes` | a join token, which the handler checks |
+//! | `Logins`, `/health`, `/openapi.json`, `/.well-known` | none |
+//! | `/dashboard` | none; each page is an API call with the browser's token |
+//! | everything else | a bearer token |
 
 use super::cluster::Cluster;
 use super::metrics;

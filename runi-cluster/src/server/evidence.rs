@@ -211,13 +211,6 @@ fn release_exhibits(
             .gaps
             .push("A commit that is marked as claimed is what the builder of the artifact says. The cluster has not seen it.".to_owned());
 
-    let gap = "The signer of an artifact vouches for its tests. The cluster runs them itself only for the branches that it follows.";
-    let mut tests = exhibit(
-        "tests",
-        "Tests of released artifacts",
-        &["artifact", "tests", "signature", "provenance"],
-        gap,
-    );
     if question.herd.is_some() {
         releases.gaps.push(
             "These are all releases of the workspaces in which the herd has scenarios now."
@@ -289,7 +282,21 @@ fn release_exhibits(
         }
     }
 
-    for (digest, checks) in &artifacts {
+    let tests = test_exhibit(&artifacts);
+    Ok([releases, tests])
+}
+
+/// `artifacts` maps each digest to the results of its verification checks.
+fn test_exhibit(artifacts: &BTreeMap<String, BTreeMap<String, String>>) -> Exhibit {
+    let gap = "The signer of an artifact vouches for its tests. The cluster runs them itself only for the branches that it follows.";
+    let mut tests = exhibit(
+        "tests",
+        "Tests of released artifacts",
+        &["artifact", "tests", "signature", "provenance"],
+        gap,
+    );
+
+    for (digest, checks) in artifacts {
         let check = |name: &str| checks.get(name).map_or("not recorded", String::as_str);
         add(
             &mut tests,
@@ -301,7 +308,7 @@ fn release_exhibits(
             ],
         );
     }
-    Ok([releases, tests])
+    tests
 }
 
 /// How often each check of each scenario has held.

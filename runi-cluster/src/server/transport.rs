@@ -43,7 +43,7 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct GrpcServices {
     pub(crate) cluster: Cluster,
-    people: ClusterServer<ClusterService>,
+    public_api: ClusterServer<ClusterService>,
     agents: AgentsServer<AgentsService>,
     logins: LoginsServer<LoginsService>,
     nodes: NodesServer<NodesService>,
@@ -63,7 +63,7 @@ pub(crate) async fn serve(
     let identity = Arc::clone(&cluster.identity);
     let mut acceptor = TlsAcceptor::from(Arc::new(cluster.identity.server_config()?));
     let services = GrpcServices {
-        people: ClusterServer::new(ClusterService(cluster.clone()))
+        public_api: ClusterServer::new(ClusterService(cluster.clone()))
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE),
         agents: AgentsServer::new(AgentsService(cluster.clone()))
@@ -316,7 +316,7 @@ pub(crate) async fn grpc(
     }
 
     match service.as_str() {
-        "runi.v1.Cluster" => services.people.oneshot(request).await,
+        "runi.v1.Cluster" => services.public_api.oneshot(request).await,
         "runi.v1.Agents" => services.agents.oneshot(request).await,
         "runi.v1.Logins" => services.logins.oneshot(request).await,
         "runi.v1.Nodes" => services.nodes.oneshot(request).await,

@@ -5,6 +5,7 @@
 
 use super::Table;
 use super::data_file::{NewFile, file_id, with_original_paths};
+use super::error::IncompatibleTable;
 use super::expire::{STREAM_TIME_TRAVEL, with_time_travel};
 use super::log::{load, url};
 use super::position::{Positions, StagedPosition};
@@ -91,6 +92,12 @@ pub(super) enum CommitError {
 impl From<StorageError> for CommitError {
     fn from(error: StorageError) -> Self {
         Self::Engine(error)
+    }
+}
+
+impl From<IncompatibleTable> for CommitError {
+    fn from(error: IncompatibleTable) -> Self {
+        Self::Refused(error.to_string())
     }
 }
 
@@ -190,13 +197,7 @@ impl Change {
 
         self.mask_key = batch.mask_keys.get(&self.table.sink).copied();
         if let Some(found) = found.as_ref().filter(|_| self.mask_key.is_some()) {
-            let stored = found
-                .snapshot()?
-                .transaction_version(&found.log_store(), MASK_KEY)
-                .await?;
-            batch
-                .check_mask_key(&self.table.sink, stored)
-                .map_err(|why| CommitError::Refused(why.to_owned()))?;
+            self.check_mask_key(found, batch).await?;
         }
 
         let positions = Positions::of(&batch.series);
@@ -204,20 +205,7 @@ impl Change {
             Some(found) => positions.current(found).await?,
             None => NO_POSITION,
         };
-        let has_rows = found
-            .as_ref()
-            .and_then(|found| found.snapshot().ok())
-            .is_some_and(|state| state.log_data().iter().next().is_some());
-        let columns = found
-            .as_ref()
-            .and_then(|found| found.snapshot().ok())
-            .map(|state| state.schema());
-        let lacks_columns = columns.is_some_and(|columns| {
-            self.table
-                .schema
-                .fields()
-                .any(|field| columns.field(field.name()).is_none())
-        });
+        let (has_rows, lacks_columns) = self.inspect(found.as_ref());
         let state = TableState {
             last: last.map(|(last, _)| last),
             position,
@@ -278,36 +266,7 @@ impl Change {
         }
 
         if let Some(keys) = keys {
-            let Replaced { old, vectors, rest } = match &found {
-                Some(found) => {
-                    self.table
-                        .replace(found.snapshot()?, keys, &mut self.files, staging)?
-                }
-                None => Replaced::default(),
-            };
-
-            if let WriteMode::History { by, .. } = &self.table.mode {
-                let columns = self
-                    .table
-                    .schema_after(found.as_ref())
-                    .map_err(CommitError::Refused)?;
-                let mut versions = Vec::new();
-                for new in std::mem::take(&mut self.files) {
-                    versions.extend(self.table.versions(
-                        &columns,
-                        &old,
-                        &new.staged,
-                        by,
-                        staging,
-                    )?);
-                    temp::remove(&new.staged)?;
-                }
-                self.files = versions;
-            }
-
-            self.replaced = old.into_iter().map(|file| file.name).collect();
-            self.vectors = vectors;
-            self.files.extend(rest);
+            self.plan_upsert(found.as_ref(), keys, staging)?;
         }
 
         Ok(Some((
@@ -316,56 +275,76 @@ impl Change {
         )))
     }
 
+    /// Rejects rows that were masked with another key than those in the table.
+    async fn check_mask_key(&self, found: &DeltaTable, batch: &Batch) -> Result<(), CommitError> {
+        let stored = found
+            .snapshot()?
+            .transaction_version(&found.log_store(), MASK_KEY)
+            .await?;
+        batch
+            .check_mask_key(&self.table.sink, stored)
+            .map_err(|why| CommitError::Refused(why.to_owned()))?;
+        Ok(())
+    }
+
+    /// Whether an existing table has rows, and whether it lacks any of the sink's columns.
+    fn inspect(&self, found: Option<&DeltaTable>) -> (bool, bool) {
+        let Some(state) = found.and_then(|found| found.snapshot().ok()) else {
+            return (false, false);
+        };
+
+        let columns = state.schema();
+        let has_rows = state.log_data().iter().next().is_some();
+        let lacks_columns = self
+            .table
+            .schema
+            .fields()
+            .any(|field| columns.field(field.name()).is_none());
+        (has_rows, lacks_columns)
+    }
+
+    /// Replaces the rows that have the same keys as new ones, or versions them in a history table.
+    fn plan_upsert(
+        &mut self,
+        found: Option<&DeltaTable>,
+        keys: &mut NewKeys,
+        staging: &mut Staging,
+    ) -> Result<(), CommitError> {
+        let Replaced { old, vectors, rest } = match found {
+            Some(found) => self
+                .table
+                .replace(found.snapshot()?, keys, &mut self.files, staging)?,
+            None => Replaced::default(),
+        };
+
+        if let WriteMode::History { by, .. } = &self.table.mode {
+            let columns = self.table.schema_after(found)?;
+            let mut versions = Vec::new();
+            for new in std::mem::take(&mut self.files) {
+                versions.extend(
+                    self.table
+                        .versions(&columns, &old, &new.staged, by, staging)?,
+                );
+                temp::remove(&new.staged)?;
+            }
+            self.files = versions;
+        }
+
+        self.replaced = old.into_iter().map(|file| file.name).collect();
+        self.vectors = vectors;
+        self.files.extend(rest);
+        Ok(())
+    }
+
     /// The next entry for the log of a table, or the first one of a new table.
     pub(super) async fn entry(&self, found: Option<&DeltaTable>) -> Result<Entry, CommitError> {
         let properties = CommitProperties::default().with_metadata(self.table.notes.clone());
         let Some(found) = found else {
-            // The library knows the protocol that a new table with these columns needs, so let it create one in memory.
-            let new = CreateBuilder::new().with_log_store(DeltaTable::new_in_memory().log_store());
-            let new = new.with_partition_columns(&self.table.partitioned_by);
-            let new = new
-                .with_columns(self.table.schema.fields().cloned())
-                .await?;
-            let state = new.snapshot()?;
-
-            let adds = self.files.iter().map(|file| Action::Add(file.action()));
-            let properties =
-                properties.with_application_transactions(self.transactions().collect());
-            let (protocol, metadata) = (
-                state.protocol().clone(),
-                with_time_travel(state.metadata().clone(), self.table.time_travel)?,
-            );
-            let (protocol, metadata) = if self.table.deletion_vectors {
-                vectors::enable(&protocol, metadata)?
-            } else {
-                (protocol, metadata)
-            };
-
-            let actions = [
-                Action::Protocol(protocol.clone()),
-                Action::Metadata(metadata.clone()),
-            ]
-            .into_iter()
-            .chain(adds)
-            .collect();
-            let location = url(&self.table.path)?;
-            let operation = DeltaOperation::Create {
-                mode: SaveMode::ErrorIfExists,
-                location,
-                protocol,
-                metadata,
-            };
-
-            let text = text(&new, None, properties, actions, operation).await?;
-            return Ok(Entry {
-                version: 0,
-                text,
-                checkpoint_interval: state.table_config().checkpoint_interval().get(),
-            });
+            return self.first_entry(properties).await;
         };
 
         let state = found.snapshot()?;
-        self.table.check(state).map_err(CommitError::Refused)?;
+        self.table.check(state)?;
 
         let adds = self.files.iter().map(NewFile::action);
         let (actions, operation, marks) = match self.purpose {
@@ -448,6 +427,51 @@ impl Change {
         })
     }
 
+    /// The log entry that creates the table.
+    async fn first_entry(&self, properties: CommitProperties) -> Result<Entry, CommitError> {
+        // The library knows the protocol that a new table with these columns needs, so let it create one in memory.
+        let new = CreateBuilder::new().with_log_store(DeltaTable::new_in_memory().log_store());
+        let new = new.with_partition_columns(&self.table.partitioned_by);
+        let new = new
+            .with_columns(self.table.schema.fields().cloned())
+            .await?;
+        let state = new.snapshot()?;
+
+        let adds = self.files.iter().map(|file| Action::Add(file.action()));
+        let properties = properties.with_application_transactions(self.transactions().collect());
+        let (protocol, metadata) = (
+            state.protocol().clone(),
+            with_time_travel(state.metadata().clone(), self.table.time_travel)?,
+        );
+        let (protocol, metadata) = if self.table.deletion_vectors {
+            vectors::enable(&protocol, metadata)?
+        } else {
+            (protocol, metadata)
+        };
+
+        let actions = [
+            Action::Protocol(protocol.clone()),
+            Action::Metadata(metadata.clone()),
+        ]
+        .into_iter()
+        .chain(adds)
+        .collect();
+        let location = url(&self.table.path)?;
+        let operation = DeltaOperation::Create {
+            mode: SaveMode::ErrorIfExists,
+            location,
+            protocol,
+            metadata,
+        };
+
+        let text = text(&new, None, properties, actions, operation).await?;
+        Ok(Entry {
+            version: 0,
+            text,
+            checkpoint_interval: state.table_config().checkpoint_interval().get(),
+        })
+    }
+
     fn transactions(&self) -> impl Iterator<Item = Transaction> {
         let more = [
             self.position.as_ref().map(StagedPosition::transaction),
@@ -508,7 +532,7 @@ impl Change {
 
     /// Changes the columns and the features of the table, if this is necessary.
     fn settings(&self, state: &DeltaTableState) -> Result<Vec<Action>, CommitError> {
-        let schema = self.table.new_schema(state).map_err(CommitError::Refused)?;
+        let schema = self.table.new_schema(state)?;
         let mut metadata = with_time_travel(state.metadata().clone(), self.table.time_travel)?;
         let mut protocol = state.protocol().clone();
         if let Some(schema) = &schema {

@@ -166,7 +166,7 @@ impl ExistingTable {
         let planned = block_on(ACCESS, async {
             let table = self.load().await?;
             let state = table.snapshot()?;
-            self.table.check(state).map_err(CommitError::Refused)?;
+            self.table.check(state)?;
 
             Ok(match task {
                 Task::Compact => compaction(state, &groups(state)),

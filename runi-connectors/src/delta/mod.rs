@@ -8,6 +8,7 @@ pub(crate) mod connector;
 mod data_file;
 mod deletion_vector;
 mod erase;
+mod error;
 mod expire;
 mod file_statistics;
 mod history;
@@ -39,13 +40,13 @@ use deltalake_core::kernel::transaction::PROTOCOL;
 use deltalake_core::kernel::{DataType, StructField, StructType};
 use deltalake_core::table::state::DeltaTableState;
 use deltalake_core::{DeltaResult, DeltaTable, DeltaTableError};
+use error::IncompatibleTable;
 use log::{io_error, load, message};
 use protocol::WithoutInvariants;
 use runi_formats::encode::columns::schema_of;
 use runi_io::StorageError;
 use runi_io::runtime::block_on;
 use runi_io::sink::{SinkQueryEngine, SinkSpec};
-use runi_model::diagnostics::quoted_list;
 use runi_model::ir::WriteMode;
 use runi_model::scalar::Duration;
 use serde::{Deserialize, Serialize};
@@ -137,19 +138,19 @@ impl Table {
         check_names(spec, &state.schema())
             .and_then(|()| check_types(spec, fields, &state.snapshot().arrow_schema()))
             .and_then(|()| table.check(state))
-            .map_err(refused)?;
+            .map_err(|error| refused(error.to_string()))?;
         Ok(table)
     }
 
     /// Fails if the rows cannot be written to the table.
-    fn check(&self, state: &DeltaTableState) -> Result<(), String> {
+    fn check(&self, state: &DeltaTableState) -> Result<(), IncompatibleTable> {
         check_writable(state)?;
         check_partitions(&self.partitioned_by, state.metadata().partition_columns())?;
         self.new_schema(state).map(|_| ())
     }
 
     /// The columns of the table after a commit.
-    fn schema_after(&self, found: Option<&DeltaTable>) -> Result<StructType, String> {
+    fn schema_after(&self, found: Option<&DeltaTable>) -> Result<StructType, IncompatibleTable> {
         let Some(state) = found.and_then(|found| found.snapshot().ok()) else {
             return Ok(self.schema.clone());
         };
@@ -159,7 +160,7 @@ impl Table {
     }
 
     /// The columns of the table after a commit, if they change.
-    fn new_schema(&self, state: &DeltaTableState) -> Result<Option<StructType>, String> {
+    fn new_schema(&self, state: &DeltaTableState) -> Result<Option<StructType>, IncompatibleTable> {
         schema::changed(
             &self.schema,
             &state.schema(),
@@ -190,37 +191,36 @@ impl Table {
 }
 
 /// Rejects tables with features that this writer does not support.
-fn check_writable(state: &DeltaTableState) -> Result<(), String> {
-    let table = WithoutInvariants::new(state).map_err(|error| message(&error))?;
+fn check_writable(state: &DeltaTableState) -> Result<(), IncompatibleTable> {
+    let table = WithoutInvariants::new(state)
+        .map_err(|error| IncompatibleTable::InvalidSchema(message(&error)))?;
     PROTOCOL
         .can_write_to(&table)
-        .map_err(|error| format!("{error}; write to a new table"))?;
+        .map_err(|error| IncompatibleTable::UnsupportedProtocol(error.to_string()))?;
 
     let configuration = state.metadata().configuration();
     if let Some(key) = configuration
         .keys()
         .find(|key| key.starts_with("delta.constraints."))
     {
-        return Err(format!(
-            "the table has the constraint `{key}`, which this sink cannot check"
-        ));
+        return Err(IncompatibleTable::Constraint(key.clone()));
     }
     if configuration
         .get("delta.columnMapping.mode")
         .is_some_and(|mode| mode != "none")
     {
-        return Err("the table uses column mapping, which is not supported".to_owned());
+        return Err(IncompatibleTable::ColumnMapping);
     }
 
     for field in state.schema().fields() {
         if let Some(key) = ["delta.invariants", "delta.generationExpression"]
-            .iter()
+            .into_iter()
             .find(|key| has_metadata(field, key))
         {
-            return Err(format!(
-                "column `{}` of the table has `{key}`, which this sink cannot check",
-                field.name()
-            ));
+            return Err(IncompatibleTable::ColumnRule {
+                column: field.name().clone(),
+                key,
+            });
         }
     }
     Ok(())
@@ -240,7 +240,7 @@ fn has_metadata(field: &StructField, key: &str) -> bool {
 }
 
 /// Rejects a table that has a column under the old name of a field, because its rows would have null in the new column.
-fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), String> {
+fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), IncompatibleTable> {
     let is_old =
         |(from, to): &&(String, String)| table.field(from).is_some() && table.field(to).is_none();
     let Some((from, to)) = spec
@@ -251,23 +251,20 @@ fn check_names(spec: &SinkSpec<'_>, table: &StructType) -> Result<(), String> {
     else {
         return Ok(());
     };
-    Err(format!(
-        "`{from}` is now `{to}`, but a Delta table cannot rename its column `{from}`; keep the old name, or write to a new table"
-    ))
+    Err(IncompatibleTable::RenamedColumn {
+        from: from.clone(),
+        to: to.clone(),
+    })
 }
 
-fn check_partitions(ours: &[String], table: &[String]) -> Result<(), String> {
+fn check_partitions(ours: &[String], table: &[String]) -> Result<(), IncompatibleTable> {
     if ours == table {
         return Ok(());
     }
     Err(match table {
-        [] => {
-            "the table has no partitions; remove `partition=`, or write to a new table".to_owned()
-        }
-        _ => format!(
-            "the table is partitioned by {}; write `partition=\"{}\"`",
-            quoted_list(table),
-            table.join(", ")
-        ),
+        [] => IncompatibleTable::NotPartitioned,
+        _ => IncompatibleTable::OtherPartitions {
+            columns: table.to_vec(),
+        },
     })
 }

@@ -1,6 +1,7 @@
 //! Reads Delta tables. The log of a table lists its Parquet files, which are then read like all Parquet files.
 
 use super::deletion_vector::{ReadError, read_vector};
+use super::error::HistoryGap;
 use super::file_statistics::FileStatistics;
 use super::log::io_error;
 use crate::object::table_file;
@@ -27,7 +28,7 @@ struct Log {
     files: Vec<ActiveFile>,
     column_mapping: bool,
     /// Why the log does not tell which rows are new, as a phrase. `None` if it does, or if all rows are wanted.
-    no_new_rows: Option<String>,
+    no_new_rows: Option<HistoryGap>,
 }
 
 struct ActiveFile {
@@ -251,18 +252,15 @@ impl ActiveFile {
     }
 }
 
-/// The files that were added after the version `since`, which a run has read that `ended` then. The error is a phrase that says why they are
-/// unknown.
+/// The files that were added after the version `since`, which a run has read that `ended` then.
 async fn new_files(
     table: &DeltaTable,
     since: u64,
     ended: SystemTime,
-) -> Result<Result<Vec<ActiveFile>, String>, DeltaTableError> {
+) -> Result<Result<Vec<ActiveFile>, HistoryGap>, DeltaTableError> {
     let newest = table.snapshot()?.version();
     if newest < since {
-        return Ok(Err(format!(
-            "is at version {newest}, but an earlier run has read version {since}"
-        )));
+        return Ok(Err(HistoryGap::Rewound { newest, since }));
     }
 
     let mut files = Vec::new();
@@ -271,9 +269,7 @@ async fn new_files(
             if version == since {
                 continue;
             }
-            return Ok(Err(format!(
-                "no longer has version {version} in its log, so its sink may need a longer `time_travel=`"
-            )));
+            return Ok(Err(HistoryGap::Expired(version)));
         };
 
         for action in serde_json::Deserializer::from_slice(&entry).into_iter::<Action>() {
@@ -286,16 +282,12 @@ async fn new_files(
                         .and_then(|at| u64::try_from(at).ok())
                         .map(Duration::from_millis);
                     if written_at.is_some_and(|at| SystemTime::UNIX_EPOCH + at > ended) {
-                        return Ok(Err(
-                            "was created again after an earlier run has read it".to_owned()
-                        ));
+                        return Ok(Err(HistoryGap::Recreated));
                     }
                 }
                 _ if version == since => {}
                 Action::Remove(file) if file.data_change => {
-                    return Ok(Err(format!(
-                        "has changed or deleted rows in version {version}"
-                    )));
+                    return Ok(Err(HistoryGap::RowsChanged(version)));
                 }
                 Action::Remove(file)
                     if files.iter().any(|new: &ActiveFile| new.path == file.path) =>
@@ -306,9 +298,7 @@ async fn new_files(
                         .head(&object_store::path::Path::parse(&file.path)?)
                         .await;
                     if matches!(found, Err(object_store::Error::NotFound { .. })) {
-                        return Ok(Err(format!(
-                            "has combined files in version {version}, and a vacuum has deleted them before this scenario read them"
-                        )));
+                        return Ok(Err(HistoryGap::Vacuumed(version)));
                     }
                 }
                 // Files that only combine others have no new rows.

@@ -1,5 +1,6 @@
 //! The columns of a table after a commit.
 
+use super::error::IncompatibleTable;
 use deltalake_core::kernel::{StructField, StructType};
 
 /// The new columns of a table, if a sink with the columns `ours` changes them. If the sink replaces all rows, its columns replace those of the
@@ -12,7 +13,7 @@ pub(super) fn changed(
     table: &StructType,
     keeps_rows: bool,
     has_contract: bool,
-) -> Result<Option<StructType>, String> {
+) -> Result<Option<StructType>, IncompatibleTable> {
     let fields = if keeps_rows {
         combined(ours, table, has_contract)?
     } else {
@@ -27,14 +28,14 @@ pub(super) fn changed(
     }
     StructType::try_new(fields)
         .map(Some)
-        .map_err(|error| error.to_string())
+        .map_err(|error| IncompatibleTable::InvalidSchema(error.to_string()))
 }
 
 fn combined(
     ours: &StructType,
     table: &StructType,
     has_contract: bool,
-) -> Result<Vec<StructField>, String> {
+) -> Result<Vec<StructField>, IncompatibleTable> {
     let mut differences = Vec::new();
     let mut fields = Vec::new();
     for column in table.fields() {
@@ -80,8 +81,5 @@ fn combined(
     if differences.is_empty() {
         return Ok(fields);
     }
-    let differences = differences.join("; ");
-    Err(format!(
-        "the columns do not match the table: {differences}; as the sink keeps rows of the table, change the contract, or write to a new table"
-    ))
+    Err(IncompatibleTable::Columns { differences })
 }

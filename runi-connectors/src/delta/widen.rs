@@ -5,6 +5,7 @@
 
 use super::Table;
 use super::commit::CommitError;
+use super::error::IncompatibleTable;
 use super::old_files::{ListedFile, list};
 use arrow::datatypes::{Field, FieldRef, Schema};
 use deltalake_core::kernel::engine::arrow_conversion::TryIntoKernel;
@@ -102,7 +103,7 @@ pub(super) fn check_types(
     spec: &SinkSpec<'_>,
     fields: &[FieldRef],
     table: &Schema,
-) -> Result<(), String> {
+) -> Result<(), IncompatibleTable> {
     let contract = spec
         .metadata
         .iter()
@@ -125,9 +126,9 @@ pub(super) fn check_types(
         return Ok(());
     }
 
-    let path = &spec.location.path;
-    Err(format!(
-        "{}; write the table again with the wider types: `runi table widen '{path}' {contract} --yes`",
-        wider.join("; ")
-    ))
+    Err(IncompatibleTable::NarrowerTypes {
+        differences: wider,
+        path: spec.location.path.clone(),
+        contract: contract.to_owned(),
+    })
 }

@@ -126,7 +126,7 @@ impl Registry {
         topic: &str,
         format: MessageFormat,
         text: &str,
-    ) -> Result<Result<u32, String>, StorageError> {
+    ) -> Result<Result<u32, IncompatibleSchema>, StorageError> {
         #[derive(Deserialize)]
         struct Added {
             id: u32,
@@ -146,10 +146,10 @@ impl Registry {
                 references: Vec::new(),
             }))
         {
-            return Ok(Err(format!(
-                "`{name}` has another position than in the schema of `{}`; add new columns at the end",
-                key.0
-            )));
+            return Ok(Err(IncompatibleSchema::MovedField {
+                name,
+                subject: key.0,
+            }));
         }
 
         let body =
@@ -163,10 +163,10 @@ impl Registry {
             Err(Refusal {
                 error_code,
                 message,
-            }) if REJECTED.contains(&error_code) => Ok(Err(format!(
-                "the registry refuses its schema for `{}`: {message}; keep the earlier columns, or use a new topic",
-                key.0
-            ))),
+            }) if REJECTED.contains(&error_code) => Ok(Err(IncompatibleSchema::Rejected {
+                subject: key.0,
+                message,
+            })),
             Err(refusal) => Err(self.failure(refusal.message)),
         }
     }
@@ -290,4 +290,17 @@ impl Registry {
 
 fn subject(topic: &str) -> String {
     format!("{topic}-value")
+}
+
+/// Why a schema cannot become the next version of its subject.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum IncompatibleSchema {
+    #[error(
+        "`{name}` has another position than in the schema of `{subject}`; add new columns at the end"
+    )]
+    MovedField { name: String, subject: String },
+    #[error(
+        "the registry refuses its schema for `{subject}`: {message}; keep the earlier columns, or use a new topic"
+    )]
+    Rejected { subject: String, message: String },
 }

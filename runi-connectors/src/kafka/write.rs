@@ -34,7 +34,7 @@ pub(super) fn open(
     }
 
     let schema = super::encode::schema(settings.format, &spec.schema)
-        .map_err(|why| StorageError::sink(spec.name, why))?;
+        .map_err(|error| StorageError::sink(spec.name, error.to_string()))?;
     let (writer, directory, file) = staged::create_named(&kafka.root, "messages", |path, file| {
         FormatWriter::with_encoder(spec, path, file, |fields, output| {
             Ok(Box::new(MessageEncoder::new(output, fields, settings)))
@@ -73,7 +73,7 @@ pub(super) fn open(
                 plan.schema = Some(
                     registry
                         .register(&name, format, text)?
-                        .map_err(|why| StorageError::sink(&sink, why))?,
+                        .map_err(|error| StorageError::sink(&sink, error.to_string()))?,
                 );
             }
             plan.batch = batch.delivery(&sink, again, &plan.batch, &plan.digest);

@@ -3,7 +3,7 @@
 use super::inputs::DownstreamScenario;
 use super::state::{DueRun, ScenarioActivity, ScheduleDecision, ScheduleState};
 use super::{STARTED_BY, time_text, timestamp};
-use crate::deploy::deployment::Deployment;
+use crate::deploy::deployment::{DeployedScenario, Deployment};
 use crate::scheduling::backfill::{MAX_RUNS, overlap, text};
 use crate::scheduling::runs::{add_event, change, new_run};
 use runi_api::v1::{Run, run};
@@ -103,40 +103,10 @@ pub(super) fn advance(
         state.inputs.notice(&reader);
         state.served(&reader);
 
-        let is_replaced = |run: &Run| {
-            run.interval
-                == text(
-                    deployed
-                        .interval
-                        .map(|unit| unit.containing(now).previous()),
-                )
-        };
-        let busy = match active.of(name) {
-            [] => ScenarioActivity::No,
-            own if schedule.overlap == Overlap::Cancel && !own.iter().all(is_replaced) => {
-                ScenarioActivity::Irreplaceable
-            }
-            own if own.iter().all(|run| run.due.is_some()) => ScenarioActivity::Schedule,
-            _ => ScenarioActivity::Irreplaceable,
-        };
+        let busy = activity(deployed, schedule.overlap, active.of(name), now);
 
         // An interval is done for good, so its run must not come before that of its writer.
-        let writers = deployed
-            .after
-            .iter()
-            .filter(|_| deployed.interval.is_some());
-        let behind = writers
-            .filter_map(|writer| {
-                Some((
-                    changes
-                        .states
-                        .get(writer)?
-                        .next
-                        .filter(|next| *next <= now)?,
-                    writer,
-                ))
-            })
-            .min();
+        let behind = lagging_upstream(deployed, &changes.states, now);
 
         state.waits.clear();
         let backlog = backlogs.entry(&deployed.herd).or_default();
@@ -165,68 +135,140 @@ pub(super) fn advance(
         }
         *backlog += decision.runs.len().saturating_sub(1);
 
-        if decision.cancels {
-            changes.cancelled.extend(
-                active
-                    .of(name)
-                    .iter()
-                    .filter(|run| run.cancelled_by.is_empty())
-                    .map(|run| run.id.clone()),
-            );
-        }
-
-        let new = |id: String| Run {
-            created: Some(timestamp(now)),
-            ..new_run(id, deployment, name, deployed, STARTED_BY, None)
-        };
-        for (reason, id) in decision.skipped.into_iter().zip(&mut *ids) {
-            let mut run = Run {
-                events: Vec::new(),
-                ..new(id)
-            };
-            change(&mut run, run::State::Skipped, reason);
-            changes.runs.push(run);
-        }
-
-        for (
-            DueRun {
-                interval,
-                time: due,
-                caused,
-            },
-            id,
-        ) in decision.runs.into_iter().zip(&mut *ids)
-        {
-            let mut run = Run {
-                interval: text(interval),
-                due: Some(timestamp(due)),
-                caused: caused.map(timestamp),
-                ..new(id)
-            };
-            if schedule.trigger == Trigger::Inputs {
-                // The interval may be done, but with the earlier inputs.
-                run.again = interval.is_some();
-            } else {
-                // With the same pattern, a writer and its reader are due at the same time.
-                let writers = deployed.after.iter().flat_map(|writer| active.of(writer));
-                let writers = writers.filter(|writer| {
-                    writer.due.is_some() || interval.is_some() && !writer.interval.is_empty()
-                });
-                let read = writers.filter(|writer| {
-                    overlap(writer.interval.parse().ok(), interval)
-                        && !changes.cancelled.contains(&writer.id)
-                });
-                run.after = read.map(|writer| writer.id.clone()).collect();
-            }
-
-            add_event(&mut run, format!("was due at {}", time_text(due)));
-            active.add(run.clone());
-            changes.runs.push(run);
-        }
+        let scenario = (name.as_str(), deployed);
+        create_runs(
+            deployment,
+            scenario,
+            decision,
+            &mut active,
+            &mut changes,
+            ids,
+            now,
+        );
 
         changes.states.insert(name.clone(), state);
     }
     changes
+}
+
+/// The earliest overdue tick of an upstream schedule, and the name of its scenario.
+fn lagging_upstream<'d>(
+    deployed: &'d DeployedScenario,
+    states: &BTreeMap<String, ScheduleState>,
+    now: i64,
+) -> Option<(i64, &'d String)> {
+    let writers = deployed
+        .after
+        .iter()
+        .filter(|_| deployed.interval.is_some());
+    writers
+        .filter_map(|writer| {
+            Some((
+                states.get(writer)?.next.filter(|next| *next <= now)?,
+                writer,
+            ))
+        })
+        .min()
+}
+
+/// Classifies the active runs of a scenario by whether its schedule may replace them.
+fn activity(
+    deployed: &DeployedScenario,
+    policy: Overlap,
+    runs: &[Run],
+    now: i64,
+) -> ScenarioActivity {
+    let is_replaced = |run: &Run| {
+        run.interval
+            == text(
+                deployed
+                    .interval
+                    .map(|unit| unit.containing(now).previous()),
+            )
+    };
+
+    match runs {
+        [] => ScenarioActivity::No,
+        own if policy == Overlap::Cancel && !own.iter().all(is_replaced) => {
+            ScenarioActivity::Irreplaceable
+        }
+        own if own.iter().all(|run| run.due.is_some()) => ScenarioActivity::Schedule,
+        _ => ScenarioActivity::Irreplaceable,
+    }
+}
+
+/// Turns the decision for one scenario into cancellations, skipped runs and new runs.
+fn create_runs(
+    deployment: &Deployment,
+    (name, deployed): (&str, &DeployedScenario),
+    decision: ScheduleDecision,
+    active: &mut RunsByScenario,
+    changes: &mut ScheduleChanges,
+    ids: &mut impl Iterator<Item = String>,
+    now: i64,
+) {
+    if decision.cancels {
+        changes.cancelled.extend(
+            active
+                .of(name)
+                .iter()
+                .filter(|run| run.cancelled_by.is_empty())
+                .map(|run| run.id.clone()),
+        );
+    }
+
+    let new = |id: String| Run {
+        created: Some(timestamp(now)),
+        ..new_run(id, deployment, name, deployed, STARTED_BY, None)
+    };
+    for (reason, id) in decision.skipped.into_iter().zip(&mut *ids) {
+        let mut run = Run {
+            events: Vec::new(),
+            ..new(id)
+        };
+        change(&mut run, run::State::Skipped, reason);
+        changes.runs.push(run);
+    }
+
+    for (
+        DueRun {
+            interval,
+            time: due,
+            caused,
+        },
+        id,
+    ) in decision.runs.into_iter().zip(&mut *ids)
+    {
+        let mut run = Run {
+            interval: text(interval),
+            due: Some(timestamp(due)),
+            caused: caused.map(timestamp),
+            ..new(id)
+        };
+        if deployed
+            .schedule
+            .as_ref()
+            .is_some_and(|schedule| schedule.trigger == Trigger::Inputs)
+        {
+            // The interval may be done, but with the earlier inputs.
+            run.again = interval.is_some();
+        } else {
+            // With the same pattern, a writer and its reader are due at the same time.
+            let writers = deployed.after.iter().flat_map(|writer| active.of(writer));
+            let writers = writers.filter(|writer| {
+                writer.due.is_some() || interval.is_some() && !writer.interval.is_empty()
+            });
+            let read = writers.filter(|writer| {
+                overlap(writer.interval.parse().ok(), interval)
+                    && !changes.cancelled.contains(&writer.id)
+            });
+            run.after = read.map(|writer| writer.id.clone()).collect();
+        }
+
+        add_event(&mut run, format!("was due at {}", time_text(due)));
+        active.add(run.clone());
+        changes.runs.push(run);
+    }
 }
 
 fn writers_first(deployment: &Deployment) -> Vec<&String> {

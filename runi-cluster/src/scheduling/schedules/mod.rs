@@ -192,17 +192,7 @@ fn prepare(
         }
     }
 
-    let mut active: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
-    // A stream always has a run, so no schedule can wait until it has none.
-    for (run, revision) in queue
-        .into_iter()
-        .filter(|(run, _)| !run.job().is_some() && run.following.is_none())
-    {
-        active
-            .entry(deployment_key(&run.workspace, &run.environment).to_string())
-            .or_default()
-            .push((run, revision));
-    }
+    let mut active = scheduled_runs(queue);
 
     let mut prepared = vec![ScheduleUpdate {
         transaction: rest,
@@ -256,6 +246,22 @@ fn prepare(
 
     prepared.retain(|prepared| !prepared.transaction.is_empty());
     Ok(prepared)
+}
+
+/// The queued runs that schedules take into account, by deployment key.
+fn scheduled_runs(queue: Vec<(Run, u64)>) -> BTreeMap<String, Vec<(Run, u64)>> {
+    let mut active: BTreeMap<String, Vec<(Run, u64)>> = BTreeMap::new();
+    // A stream always has a run, so no schedule can wait until it has none.
+    for (run, revision) in queue
+        .into_iter()
+        .filter(|(run, _)| !run.job().is_some() && run.following.is_none())
+    {
+        active
+            .entry(deployment_key(&run.workspace, &run.environment).to_string())
+            .or_default()
+            .push((run, revision));
+    }
+    active
 }
 
 /// Computes the update for one deployment.

@@ -85,28 +85,13 @@ pub(crate) async fn apply_as(
     key: Option<IdempotencyKey>,
     origin: ApplyContext,
 ) -> Result<ApplyOutcome, Status> {
-    let plan = api::Plan {
-        overrides: Vec::new(),
-        demands: Vec::new(),
-        ..plan
-    };
-
-    require_any_role(cluster, caller, "apply plans").await?;
-    let stale = || Status::failed_precondition(STALE_PLAN);
     let PlanComparison {
         declared,
         known,
-        plan: current,
+        plan,
         needs,
         revisions,
-    } = compare(cluster, &plan.artifact, &plan.environment, plan.keep_drift).await?;
-    for (herd, permission) in &needs {
-        cluster.auth.require(caller, *permission, herd).await?;
-    }
-
-    if current != plan {
-        return Err(stale());
-    }
+    } = revalidate(cluster, caller, plan).await?;
     if plan.actions.is_empty() {
         return Ok(ApplyOutcome::Started(Vec::new()));
     }
@@ -185,6 +170,34 @@ pub(crate) async fn apply_as(
         .await?
         .map(ApplyOutcome::Started)
         .ok_or_else(stale)
+}
+
+/// Recomputes a plan, and checks that it is unchanged and that the caller may apply it.
+async fn revalidate(
+    cluster: &Cluster,
+    caller: &Caller,
+    plan: api::Plan,
+) -> Result<PlanComparison, Status> {
+    require_any_role(cluster, caller, "apply plans").await?;
+    let current = compare(cluster, &plan.artifact, &plan.environment, plan.keep_drift).await?;
+    for (herd, permission) in &current.needs {
+        cluster.auth.require(caller, *permission, herd).await?;
+    }
+
+    // These two fields are only informational.
+    let plan = api::Plan {
+        overrides: Vec::new(),
+        demands: Vec::new(),
+        ..plan
+    };
+    if current.plan != plan {
+        return Err(stale());
+    }
+    Ok(current)
+}
+
+fn stale() -> Status {
+    Status::failed_precondition(STALE_PLAN)
 }
 
 /// The scenarios that a plan starts. Paused streams stay paused, and a scenario that is no longer a

@@ -67,20 +67,7 @@ pub(super) async fn start_job(
     let (deployment, revision) = deployed.get(&cluster.barn)?.ok_or_else(unknown)?;
     let (herd, scenario) = match &asked.replay {
         Some(api::Replay { scenario, .. }) => {
-            let missing = || {
-                Status::not_found(format!(
-                    "`{workspace}` has no scenario `{scenario}`; `runi runs ps` lists your scenarios"
-                ))
-            };
-            (
-                deployment
-                    .scenarios
-                    .get(scenario)
-                    .ok_or_else(missing)?
-                    .herd
-                    .clone(),
-                scenario.as_str(),
-            )
+            (herd_to_replay(&deployment, scenario)?, scenario.as_str())
         }
         None => (
             herd_to_erase(
@@ -130,6 +117,21 @@ pub(super) async fn start_job(
         .await?
         .map(Response::new)
         .ok_or_else(|| Status::aborted("the deployment has changed at the same time; try again"))
+}
+
+fn herd_to_replay(deployment: &Deployment, scenario: &str) -> Result<String, Status> {
+    let workspace = &deployment.workspace;
+    let missing = || {
+        Status::not_found(format!(
+            "`{workspace}` has no scenario `{scenario}`; `runi runs ps` lists your scenarios"
+        ))
+    };
+    Ok(deployment
+        .scenarios
+        .get(scenario)
+        .ok_or_else(missing)?
+        .herd
+        .clone())
 }
 
 /// A slice has the secrets and the files of one herd. `named` is empty if the caller has named

@@ -243,33 +243,8 @@ pub(super) async fn set_override(
             .map_err(|error| redact_error(cluster, error, &deployment, &caller))?;
     }
 
-    let Deployment {
-        workspace,
-        environment,
-        ..
-    } = deployment;
-    let (key, title) = (overrides_key(&workspace, &environment), new.to_string());
-    let reason = if new.reason.is_empty() {
-        String::new()
-    } else {
-        format!(", with the reason {:?}", new.reason)
-    };
-    let (action, detail) = (
-        format!("set an override for `{workspace}` in `{environment}`"),
-        format!(": {title}{reason}"),
-    );
-    let effects = herds
-        .iter()
-        .map(|herd| (herd.clone(), format!("overrides `{}`", new.key())))
-        .collect();
-    let change = ChangeRequest {
-        workspace,
-        environment,
-        revision,
-        subject: new.key(),
-        title,
-        effects,
-    };
+    let key = overrides_key(&workspace, &environment);
+    let (change, action, detail) = describe_change(deployment, revision, &new, &herds);
 
     let transaction = Transaction::default()
         .require(deployed, revision)
@@ -295,6 +270,44 @@ pub(super) async fn set_override(
     } else {
         Err(at_the_same_time())
     }
+}
+
+/// An override as a change to approve, with the action and the detail of its audit record.
+fn describe_change(
+    deployment: Deployment,
+    revision: u64,
+    new: &Override,
+    herds: &BTreeSet<String>,
+) -> (ChangeRequest, String, String) {
+    let Deployment {
+        workspace,
+        environment,
+        ..
+    } = deployment;
+    let title = new.to_string();
+    let reason = if new.reason.is_empty() {
+        String::new()
+    } else {
+        format!(", with the reason {:?}", new.reason)
+    };
+    let (action, detail) = (
+        format!("set an override for `{workspace}` in `{environment}`"),
+        format!(": {title}{reason}"),
+    );
+
+    let effects = herds
+        .iter()
+        .map(|herd| (herd.clone(), format!("overrides `{}`", new.key())))
+        .collect();
+    let change = ChangeRequest {
+        workspace,
+        environment,
+        revision,
+        subject: new.key(),
+        title,
+        effects,
+    };
+    (change, action, detail)
 }
 
 pub(super) async fn list_overrides(

@@ -3,7 +3,8 @@
 use super::deployments::{is_allowed, or_default};
 use super::{RpcResult, caller};
 use crate::auth::audit::record_for;
-use crate::deploy::deployment::{DEPLOYMENTS, deployment_key};
+use crate::auth::caller::Caller;
+use crate::deploy::deployment::{DEPLOYMENTS, DeployedScenario, Deployment, deployment_key};
 use crate::deploy::drift::paused_key;
 use crate::scheduling::schedules::{ScheduleState, describe, schedule_table};
 use crate::scheduling::streams;
@@ -69,25 +70,7 @@ pub(super) async fn pause_schedules(
         };
         let (deployment, revision) = key.get(barn)?.ok_or_else(missing)?;
 
-        let mut chosen = BTreeMap::new();
-        for (name, deployed) in &deployment.scenarios {
-            if (deployed.schedule.is_some() || deployed.is_service())
-                && is_allowed(cluster, &caller, Permission::ReadRuns, &deployed.herd)?
-            {
-                chosen.insert(name, deployed);
-            }
-        }
-
-        if let Some(unknown) = scenarios.iter().find(|name| !chosen.contains_key(name)) {
-            let near = nearest(unknown, chosen.keys().copied());
-            let next = near.map_or_else(
-                || "`runi runs ps --schedules` lists them".to_owned(),
-                |near| format!("did you mean `{near}`?"),
-            );
-            return Err(Status::not_found(format!(
-                "`{workspace}` has no scenario `{unknown}` with a schedule; {next}"
-            )));
-        }
+        let mut chosen = pausable(cluster, &caller, &deployment, &scenarios)?;
         if chosen.is_empty() {
             return Err(missing());
         }
@@ -150,4 +133,34 @@ pub(super) async fn pause_schedules(
             return Ok(Response::new(api::PauseSchedulesResponse { schedules }));
         }
     }
+}
+
+/// The schedules and streams that the caller may see. Fails if `scenarios` names anything else.
+fn pausable<'d>(
+    cluster: &Cluster,
+    caller: &Caller,
+    deployment: &'d Deployment,
+    scenarios: &[String],
+) -> Result<BTreeMap<&'d String, &'d DeployedScenario>, Status> {
+    let workspace = &deployment.workspace;
+    let mut chosen = BTreeMap::new();
+    for (name, deployed) in &deployment.scenarios {
+        if (deployed.schedule.is_some() || deployed.is_service())
+            && is_allowed(cluster, caller, Permission::ReadRuns, &deployed.herd)?
+        {
+            chosen.insert(name, deployed);
+        }
+    }
+
+    if let Some(unknown) = scenarios.iter().find(|name| !chosen.contains_key(name)) {
+        let near = nearest(unknown, chosen.keys().copied());
+        let next = near.map_or_else(
+            || "`runi runs ps --schedules` lists them".to_owned(),
+            |near| format!("did you mean `{near}`?"),
+        );
+        return Err(Status::not_found(format!(
+            "`{workspace}` has no scenario `{unknown}` with a schedule; {next}"
+        )));
+    }
+    Ok(chosen)
 }

@@ -229,19 +229,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
             .extensions
             .get::<Caller>()
             .is_some_and(|caller| !caller.name.is_empty());
-        let body = Limited::new(body, if is_known { MAX_BODY } else { MAX_LOGIN })
-            .collect()
-            .await
-            .map_err(|error| Status::out_of_range(error.to_string()))?
-            .to_bytes();
-        let body: Value = if body.is_empty() {
-            json!({})
-        } else {
-            serde_json::from_slice(&body).map_err(invalid)?
-        };
-        let Value::Object(body) = body else {
-            return Err(invalid("the body must be an object"));
-        };
+        let body = read_object(body, if is_known { MAX_BODY } else { MAX_LOGIN }).await?;
         fields.extend(
             body.into_iter()
                 .filter(|(name, _)| !route.path.contains(&format!("{{{name}}}"))),
@@ -293,6 +281,28 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
         .server_streaming(request, call, codec)
         .await?
         .into_inner();
+    Ok(server_sent_events(messages))
+}
+
+/// Reads a JSON object of up to `limit` bytes. An empty body is an empty object.
+async fn read_object(body: Body, limit: usize) -> Result<Map<String, Value>, Status> {
+    let body = Limited::new(body, limit)
+        .collect()
+        .await
+        .map_err(|error| Status::out_of_range(error.to_string()))?
+        .to_bytes();
+    let body: Value = if body.is_empty() {
+        json!({})
+    } else {
+        serde_json::from_slice(&body).map_err(invalid)?
+    };
+    let Value::Object(body) = body else {
+        return Err(invalid("the body must be an object"));
+    };
+    Ok(body)
+}
+
+fn server_sent_events(messages: tonic::Streaming<DynamicMessage>) -> Response<Body> {
     let events = messages.map(|message| {
         let event = match message {
             Ok(message) => format!("data: {}\n\n", from_dynamic(&message).unwrap_or_default()),
@@ -313,7 +323,7 @@ async fn call(services: GrpcServices, request: Request<Body>) -> Result<Response
     response
         .headers_mut()
         .insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    Ok(response)
+    response
 }
 
 fn invalid(error: impl ToString) -> Status {

@@ -2,7 +2,7 @@
 //!
 //! `apache-avro` parses the schemas. Its decoder trusts a message too much: it reads a missing value as null, and has no limit for the depth.
 
-use super::{MAX_VALUE, Poison, text};
+use super::{MAX_VALUE, Poison, WriterSchemaError, text};
 use crate::kafka::registry::Registered;
 use apache_avro::Schema;
 use apache_avro::schema::{InnerDecimalSchema, Names, ResolvedSchema, UuidSchema};
@@ -25,27 +25,25 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(registered: &Registered) -> Result<Self, String> {
+    pub(super) fn new(registered: &Registered) -> Result<Self, WriterSchemaError> {
         let parse = || {
             Ok(stacker::grow(
                 (1 + registered.references.len()) * STACK_PER_SCHEMA,
                 || Self::parse(registered),
             ))
         };
-        guarded("", "", parse).unwrap_or_else(|_| Err("it is not valid Avro".to_owned()))
+        guarded("", "", parse).unwrap_or(Err(WriterSchemaError::ParserPanicked))
     }
 
-    fn parse(registered: &Registered) -> Result<Self, String> {
+    fn parse(registered: &Registered) -> Result<Self, WriterSchemaError> {
         let references: Vec<String> = registered
             .references
             .iter()
             .map(|(_, text)| for_writers(text))
             .collect::<Result<_, _>>()?;
         let (schema, others) =
-            Schema::parse_str_with_list(&for_writers(&registered.text)?, references)
-                .map_err(|error| error.to_string())?;
-        let resolved = ResolvedSchema::new_with_schemata(others.iter().chain([&schema]).collect())
-            .map_err(|error| error.to_string())?;
+            Schema::parse_str_with_list(&for_writers(&registered.text)?, references)?;
+        let resolved = ResolvedSchema::new_with_schemata(others.iter().chain([&schema]).collect())?;
         let names = resolved
             .get_names()
             .iter()
@@ -73,7 +71,7 @@ impl Reader {
 }
 
 /// A schema without its defaults and aliases, which say nothing about the bytes. Registries accept wrong ones, but the parser does not.
-fn for_writers(text: &str) -> Result<String, String> {
+fn for_writers(text: &str) -> Result<String, WriterSchemaError> {
     fn remove(value: &mut Value) {
         match value {
             Value::Object(entries) => {
@@ -84,7 +82,7 @@ fn for_writers(text: &str) -> Result<String, String> {
             _ => {}
         }
     }
-    let mut schema: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let mut schema: Value = serde_json::from_str(text)?;
     remove(&mut schema);
     Ok(schema.to_string())
 }

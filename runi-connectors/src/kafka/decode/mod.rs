@@ -52,7 +52,7 @@ impl Writer {
             }
             MessageFormat::Protobuf => protobuf::compile(schema).map(Self::Protobuf),
         }
-        .unwrap_or_else(Self::Invalid)
+        .unwrap_or_else(|error| Self::Invalid(error.to_string()))
     }
 
     /// `None` unless this is Protobuf.
@@ -237,4 +237,21 @@ impl Decoder {
     pub(crate) fn late_drift(&self) -> Vec<Drift> {
         self.objects.late_drift()
     }
+}
+
+/// Why a schema from the registry cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+enum WriterSchemaError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Avro(#[from] apache_avro::Error),
+    #[error(transparent)]
+    Protobuf(#[from] protox::Error),
+    #[error("it is not valid Avro")]
+    ParserPanicked,
+    #[error("it is too large")]
+    TooLarge,
+    #[error("it is empty")]
+    Empty,
 }

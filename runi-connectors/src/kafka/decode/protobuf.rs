@@ -1,6 +1,6 @@
 //! Converts Protobuf to JSON, with the types that `runi contract gen` chooses for it.
 
-use super::{MAX_VALUE, Poison, text};
+use super::{MAX_VALUE, Poison, WriterSchemaError, text};
 use crate::kafka::registry::Registered;
 use prost_reflect::prost::encoding::decode_varint;
 use prost_reflect::{
@@ -81,7 +81,7 @@ impl FileResolver for Files {
     }
 }
 
-pub(super) fn compile(schema: &Registered) -> Result<FileDescriptor, String> {
+pub(super) fn compile(schema: &Registered) -> Result<FileDescriptor, WriterSchemaError> {
     let files = Files(
         schema
             .references
@@ -97,18 +97,16 @@ pub(super) fn compile(schema: &Registered) -> Result<FileDescriptor, String> {
         .map(|text| text.matches(['{', '<', '[']).count())
         .sum();
     if brackets > MAX_BRACKETS {
-        return Err("it is too large".to_owned());
+        return Err(WriterSchemaError::TooLarge);
     }
 
     stacker::grow((2 << 20) + brackets * STACK_PER_BRACKET, || {
         let mut compiler = protox::Compiler::with_file_resolver(files);
-        compiler
-            .open_file(MAIN)
-            .map_err(|error| error.to_string())?;
+        compiler.open_file(MAIN)?;
         compiler
             .descriptor_pool()
             .get_file_by_name(MAIN)
-            .ok_or_else(|| "it is empty".to_owned())
+            .ok_or(WriterSchemaError::Empty)
     })
 }
 

@@ -1,17 +1,17 @@
 //! Writes rows as Avro records.
 
-use super::{items, map_value, number, unsupported};
+use super::{UnsupportedColumn, items, map_value, number, unsupported};
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{DataType, Field, Fields, Float32Type, Float64Type, TimeUnit};
 use prost_reflect::prost::encoding::encode_varint;
 use serde_json::{Value, json};
 
-pub(super) fn schema(fields: &Fields) -> Result<String, String> {
+pub(super) fn schema(fields: &Fields) -> Result<String, UnsupportedColumn> {
     record("Row", "runi", fields).map(|schema| schema.to_string())
 }
 
 /// A nested record has the name of its field, so new columns change no name.
-fn record(name: &str, namespace: &str, fields: &Fields) -> Result<Value, String> {
+fn record(name: &str, namespace: &str, fields: &Fields) -> Result<Value, UnsupportedColumn> {
     let inner = format!("{namespace}.{}", name.to_ascii_lowercase());
     let describe = |field: &Field| {
         let ty = nullable(field, field.name(), &inner)?;
@@ -25,7 +25,7 @@ fn record(name: &str, namespace: &str, fields: &Fields) -> Result<Value, String>
     let fields = fields
         .iter()
         .map(|field| describe(field))
-        .collect::<Result<Vec<_>, String>>()?;
+        .collect::<Result<Vec<_>, UnsupportedColumn>>()?;
     Ok(json!({ "type": "record", "name": name, "namespace": namespace, "fields": fields }))
 }
 
@@ -33,7 +33,7 @@ fn is_union(field: &Field) -> bool {
     field.is_nullable() && *field.data_type() != DataType::Null
 }
 
-fn nullable(field: &Field, name: &str, namespace: &str) -> Result<Value, String> {
+fn nullable(field: &Field, name: &str, namespace: &str) -> Result<Value, UnsupportedColumn> {
     let logical = |ty: &str, logical: &str| json!({ "type": ty, "logicalType": logical });
     let decimal = |precision: u8, scale: i8| json!({ "type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale });
 

@@ -31,8 +31,11 @@ const NULL: u32 = u32::MAX;
 /// The text of the schema for a registry. `None` for JSON.
 ///
 /// # Errors
-/// A sentence about a column that the format cannot hold.
-pub(crate) fn schema(format: MessageFormat, columns: &SchemaRef) -> Result<Option<String>, String> {
+/// When the format has no type for a column.
+pub(crate) fn schema(
+    format: MessageFormat,
+    columns: &SchemaRef,
+) -> Result<Option<String>, UnsupportedColumn> {
     let fields = Fields::from(plain_fields(columns));
     match format {
         MessageFormat::Json => Ok(None),
@@ -124,7 +127,8 @@ impl Encoder for MessageEncoder {
                 _ if is_tombstone => {}
                 Some(json) => json.encode(row, &mut value),
                 None if format == MessageFormat::Avro => avro::write(&all, row, &mut value),
-                None => protobuf::write(&all, row, &mut value).map_err(EncodeError::Unsupported)?,
+                None => protobuf::write(&all, row, &mut value)
+                    .map_err(|error| EncodeError::Unsupported(error.to_string()))?,
             }
             if key.map_or(0, <[u8]>::len) + value.len() > MAX_MESSAGE {
                 let why = "a row has more than 1 MB, which brokers refuse; shorten it in a step, or quarantine such rows with a rule";
@@ -200,10 +204,17 @@ fn map_value(entries: &Field) -> Option<&FieldRef> {
     }
 }
 
-fn unsupported(field: &Field) -> String {
-    format!(
-        "column `{}`: the format has no type for {}",
-        field.name(),
-        field.data_type()
-    )
+/// A column whose type the message format cannot represent.
+#[derive(Debug, thiserror::Error)]
+#[error("column `{name}`: the format has no type for {data_type}")]
+pub(crate) struct UnsupportedColumn {
+    name: String,
+    data_type: DataType,
+}
+
+fn unsupported(field: &Field) -> UnsupportedColumn {
+    UnsupportedColumn {
+        name: field.name().clone(),
+        data_type: field.data_type().clone(),
+    }
 }

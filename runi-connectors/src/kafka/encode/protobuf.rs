@@ -1,6 +1,6 @@
 //! Writes rows as Protobuf messages. The number of a field is the position of its column.
 
-use super::{items, map_value, number, unsupported};
+use super::{UnsupportedColumn, items, map_value, number, unsupported};
 use arrow::array::{Array, AsArray, StructArray};
 use arrow::datatypes::{DataType, Field, Fields, Float32Type, Float64Type};
 use arrow::util::display::array_value_to_string;
@@ -9,7 +9,20 @@ use runi_io::calendar;
 
 const TIMESTAMP: &str = "google.protobuf.Timestamp";
 
-pub(super) fn schema(fields: &Fields) -> Result<String, String> {
+/// A value that Protobuf cannot represent. No message includes the value itself.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnsupportedValue {
+    #[error(
+        "an item is null, which Protobuf cannot hold; remove it in a step, or write `format=avro`"
+    )]
+    NullItem,
+    #[error("a value is out of range")]
+    OutOfRange,
+    #[error("column `{name}`: {reason}")]
+    InColumn { name: String, reason: Box<Self> },
+}
+
+pub(super) fn schema(fields: &Fields) -> Result<String, UnsupportedColumn> {
     let row = message("Row", fields, "")?;
     let import = if row.contains(TIMESTAMP) {
         "import \"google/protobuf/timestamp.proto\";\n"
@@ -21,7 +34,7 @@ pub(super) fn schema(fields: &Fields) -> Result<String, String> {
     ))
 }
 
-fn message(name: &str, fields: &Fields, indent: &str) -> Result<String, String> {
+fn message(name: &str, fields: &Fields, indent: &str) -> Result<String, UnsupportedColumn> {
     let (mut lines, mut nested) = (String::new(), String::new());
     for (field, tag) in fields.iter().zip(1..) {
         let mut name_of = |item: &Field| match item.data_type() {
@@ -72,25 +85,36 @@ fn scalar(ty: &DataType) -> Option<&'static str> {
 }
 
 /// Adds a row, after the index of its message in the schema.
-pub(super) fn write(rows: &StructArray, row: usize, to: &mut Vec<u8>) -> Result<(), String> {
+pub(super) fn write(
+    rows: &StructArray,
+    row: usize,
+    to: &mut Vec<u8>,
+) -> Result<(), UnsupportedValue> {
     to.push(0);
     write_fields(rows, row, to)
 }
 
-fn write_fields(parts: &StructArray, row: usize, to: &mut Vec<u8>) -> Result<(), String> {
+fn write_fields(parts: &StructArray, row: usize, to: &mut Vec<u8>) -> Result<(), UnsupportedValue> {
     for ((field, column), tag) in parts.fields().iter().zip(parts.columns()).zip(1..) {
         if column.is_valid(row) && *field.data_type() != DataType::Null {
-            write_value(tag, column, row, to)
-                .map_err(|why| format!("column `{}`: {why}", field.name()))?;
+            write_value(tag, column, row, to).map_err(|reason| UnsupportedValue::InColumn {
+                name: field.name().clone(),
+                reason: Box::new(reason),
+            })?;
         }
     }
     Ok(())
 }
 
 /// [`schema`] has accepted the type.
-fn write_value(tag: u32, array: &dyn Array, row: usize, to: &mut Vec<u8>) -> Result<(), String> {
+fn write_value(
+    tag: u32,
+    array: &dyn Array,
+    row: usize,
+    to: &mut Vec<u8>,
+) -> Result<(), UnsupportedValue> {
     if array.is_null(row) {
-        return Err("an item is null, which Protobuf cannot hold; remove it in a step, or write `format=avro`".to_owned());
+        return Err(UnsupportedValue::NullItem);
     }
 
     let mut inner = Vec::new();
@@ -138,7 +162,7 @@ fn write_value(tag: u32, array: &dyn Array, row: usize, to: &mut Vec<u8>) -> Res
         _ => delimited(
             tag,
             array_value_to_string(array, row)
-                .map_err(|_| "a value is out of range")?
+                .map_err(|_| UnsupportedValue::OutOfRange)?
                 .as_bytes(),
             to,
         ),
