@@ -8,8 +8,7 @@ use runi_api::MAX_JOB;
 use runi_api::v1::run::State;
 use runi_api::v1::{JobOutput, Run, Start, UsedDirectory};
 use runi_model::ir::Pipeline;
-use runi_model::record::RunRecord;
-use serde::{Deserialize, Serialize};
+use runi_model::slice_report::JobReport;
 use std::collections::HashMap;
 use std::path::Path;
 
@@ -20,21 +19,6 @@ const IDS: &str = "directories";
 /// The secret reference under which a slice receives its job request. This keeps the request out of
 /// files and command lines.
 pub const JOB_REQUEST: &str = "job";
-
-/// What `runi job` prints.
-#[derive(Default, Serialize, Deserialize)]
-pub struct JobReport {
-    /// What the command would have printed without a cluster.
-    pub stdout: String,
-    pub stderr: String,
-    pub exit_code: u8,
-    /// The text of the file that it would have written.
-    pub exported: Option<String>,
-    /// A summary for the audit log, without row values.
-    pub outcome: String,
-    /// The runs of a replay.
-    pub runs: Vec<RunRecord>,
-}
 
 /// The command of the slice, without the arguments that all runs have.
 pub(crate) fn command(run: &Run) -> Vec<&str> {

@@ -45,7 +45,6 @@ mod usage;
 pub use agent::{Agent, AgentOptions, ServerConnector};
 pub use cgroups::allow_many_files;
 pub use error::{CommitBuildError, LaunchError, MountError};
-pub use job::{JOB_REQUEST, JobReport};
+pub use job::JOB_REQUEST;
 pub use memory::protect_memory;
 pub use mount_plan::DataDirectory;
-pub use stream::StreamReport;

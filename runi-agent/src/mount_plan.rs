@@ -8,9 +8,7 @@ use runi_model::graph::Graph;
 use runi_model::ir::{Pipeline, RecordFormat, scheme};
 use runi_model::name::slug;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::str::FromStr;
 
 /// A host directory that scenarios may use, as given by `--data`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,22 +16,6 @@ pub struct DataDirectory {
     /// The herd whose scenarios can use it. `None` for all.
     pub herd: Option<String>,
     pub path: PathBuf,
-}
-
-impl FromStr for DataDirectory {
-    type Err = io::Error;
-
-    /// Reads `DIR` or `HERD=DIR`.
-    fn from_str(text: &str) -> io::Result<Self> {
-        let (herd, path) = match text.split_once('=') {
-            Some((herd, path)) => (Some(herd.to_owned()), path),
-            None => (None, text),
-        };
-        Ok(Self {
-            herd,
-            path: std::path::absolute(path)?,
-        })
-    }
 }
 
 /// The directories available to a herd, dedicated ones first. Relative paths resolve against the

@@ -8,9 +8,8 @@ use crate::outcome::MAX_RECORD;
 use crate::run::attempt;
 use runi_api::v1::{Backlog, ReportProgressRequest, Run};
 use runi_http::RetryPolicy;
-use runi_model::record::{RunRecord, RunStatus, StreamRecord};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use runi_model::record::{RunStatus, StreamRecord};
+use runi_model::slice_report::StreamReport;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -26,20 +25,6 @@ const REPORT_SCHEDULE: RetryPolicy =
 const CHECK: Duration = Duration::from_millis(500);
 /// The maximum size of a line of the slice, in bytes.
 const MAX_LINE: u64 = 32 << 20;
-
-/// The progress of a stream, printed as one JSON line per change. Each line supersedes the previous
-/// one.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub struct StreamReport {
-    /// The sum of its batches, if there was one. This field and the next have the form that other
-    /// runs print.
-    pub runs: Vec<RunRecord>,
-    pub quarantined: Vec<Value>,
-    /// `None` until it follows its sources.
-    pub stream: Option<StreamRecord>,
-    /// Whether it has had no lag at some time.
-    pub caught_up: bool,
-}
 
 /// Debug builds let tests override the term, in seconds.
 fn term() -> Duration {

@@ -6,7 +6,7 @@ use crate::files;
 use crate::provider::{Confirmation, ask_again, of_job};
 use crate::shell::Shell;
 use runi_api::v1::{ListProvidersRequest, LogInRequest, NewAccount, Provider};
-use runi_api::{Credentials, Location, LoginsClient, secure_channel};
+use runi_api::{Location, LoginsClient, secure_channel};
 use runi_sbom::SigningKey;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -38,8 +38,12 @@ struct Renewal {
 }
 
 impl Login {
-    pub(crate) fn new(credentials: Credentials, key: &SigningKey) -> Result<Self, CommandError> {
-        let Credentials {
+    #[cfg(feature = "cluster")]
+    pub(crate) fn new(
+        credentials: runi_api::Credentials,
+        key: &SigningKey,
+    ) -> Result<Self, CommandError> {
+        let runi_api::Credentials {
             address,
             authority,
             token,
@@ -151,6 +155,7 @@ impl Login {
     }
 
     /// The token, unless an identity provider renews it.
+    #[cfg(feature = "cluster")]
     pub(crate) fn lasting_token(&self) -> Option<&str> {
         self.renewal.is_none().then_some(&self.token)
     }
@@ -282,11 +287,13 @@ impl Login {
             .map_err(CommandError::io("write", path))
     }
 
+    #[cfg(feature = "cluster")]
     pub(crate) fn authority(&self) -> &str {
         &self.authority
     }
 
     /// The same credentials, with the address of a server that has started.
+    #[cfg(feature = "cluster")]
     pub(crate) fn at(mut self, address: String) -> Self {
         self.addresses.retain(|known| *known != address);
         self.addresses.insert(0, address);

@@ -92,3 +92,12 @@ pub(crate) fn check_clock() -> Result<(), CommandError> {
         ),
     }
 }
+
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build();
+    runtime.map_err(|error| {
+        CommandError::environment(format!("cannot start the async runtime: {error}"))
+    })
+}

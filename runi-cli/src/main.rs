@@ -15,6 +15,8 @@ mod keys;
 mod logging;
 mod login;
 mod machine;
+#[cfg_attr(not(feature = "cluster"), path = "node/disabled.rs")]
+mod node;
 mod packages;
 mod progress;
 mod provider;
@@ -26,8 +28,10 @@ mod topics;
 mod workspace;
 
 use error::Exit;
+use slice::SliceRequest;
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 /// glibc grows the heap of each additional thread one page at a time, with a system call for each. That took a third of a warm `check`.
 #[global_allocator]
@@ -39,13 +43,14 @@ const STACK_SIZE: usize = 64 << 20;
 
 fn main() -> ExitCode {
     // A slice has to be entered before anything else, because this needs a process with one thread.
-    let arguments: Vec<OsString> = match slice::enter_if_asked() {
-        None => std::env::args_os().collect(),
-        Some(Ok(arguments)) => std::iter::once("runi".into())
-            .chain(arguments.into_iter().map(OsString::from))
-            .collect(),
-        Some(Err(exit)) => return exit,
+    let is_slice = std::env::args_os()
+        .nth(1)
+        .is_some_and(|name| name == "slice");
+    let slice = match is_slice.then(node::enter_slice).transpose() {
+        Ok(slice) => slice,
+        Err(exit) => return exit,
     };
+
     machine::explain_panics();
     machine::handle_signals();
     if let Err(error) = rayon::ThreadPoolBuilder::new()
@@ -57,7 +62,7 @@ fn main() -> ExitCode {
     match std::thread::Builder::new()
         .name("main".to_owned())
         .stack_size(STACK_SIZE)
-        .spawn(|| run_command(arguments))
+        .spawn(|| run_command(slice))
     {
         // If the thread has panicked, it has printed its message.
         Ok(thread) => thread.join().unwrap_or(ExitCode::from(101)),
@@ -65,8 +70,14 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_command(arguments: Vec<OsString>) -> ExitCode {
-    let cli = match cli::Cli::read(arguments) {
+fn run_command(slice: Option<SliceRequest>) -> ExitCode {
+    let arguments = match &slice {
+        Some(slice) => std::iter::once(OsString::from("runi"))
+            .chain(slice.arguments.iter().map(OsString::from))
+            .collect(),
+        None => std::env::args_os().collect(),
+    };
+    let mut cli = match cli::Cli::read(arguments) {
         Ok(cli) => cli,
         // Help texts are errors of clap, too.
         Err(error) => {
@@ -78,6 +89,8 @@ fn run_command(arguments: Vec<OsString>) -> ExitCode {
             };
         }
     };
+    cli.global.slice = slice.map(Arc::new);
+
     let shell = shell::Shell::new(&cli.global);
     let code = match machine::check_clock().and_then(|()| cli.command.exec(&cli.global, &shell)) {
         Ok(exit) => exit.into(),

@@ -17,7 +17,7 @@ use oauth2::{
 };
 use runi_api::Location;
 use runi_api::v1::Provider;
-use runi_cluster::{OidcEndpoints, http};
+use runi_http::oidc::{OidcEndpoints, http};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -59,6 +59,23 @@ type Program = Client<
     EndpointNotSet,
     EndpointSet,
 >;
+
+/// Why an identity provider issued no authorization code or ID token.
+#[derive(Debug, thiserror::Error)]
+enum OidcFlowError {
+    #[error("`{0}` has answered")]
+    IssuerMismatch(String),
+    #[error("{0}")]
+    Denied(String),
+    #[error("the response ({0}) contains no token")]
+    NoToken(::http::StatusCode),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Http(#[from] ureq::Error),
+    #[error(transparent)]
+    Url(#[from] url::ParseError),
+}
 
 fn failed(provider: &Provider, reason: impl ToString) -> CommandError {
     CommandError::environment(format!(
@@ -200,9 +217,13 @@ pub(crate) fn ask_user(
 }
 
 /// Waits until the provider sends the browser back to this machine, and returns the code that it brings.
-fn wait_for_browser(listener: &TcpListener, state: &str, issuer: &str) -> Result<String, String> {
+fn wait_for_browser(
+    listener: &TcpListener,
+    state: &str,
+    issuer: &str,
+) -> Result<String, OidcFlowError> {
     loop {
-        let (mut stream, _) = listener.accept().map_err(|error| error.to_string())?;
+        let (mut stream, _) = listener.accept()?;
         let mut line = String::new();
         let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
         let _ = BufReader::new((&stream).take(MAX_LINE)).read_line(&mut line);
@@ -232,14 +253,14 @@ fn wait_for_browser(listener: &TcpListener, state: &str, issuer: &str) -> Result
         if is_expected {
             // See RFC 9207: a code of another provider must not go to this one.
             if let Some(other) = find("iss").filter(|other| other != issuer) {
-                return Err(format!("`{other}` has answered"));
+                return Err(OidcFlowError::IssuerMismatch(other));
             }
             let refusal = || {
                 find("error_description")
                     .or_else(|| find("error"))
                     .unwrap_or_else(|| "it has sent no code".to_owned())
             };
-            return find("code").ok_or_else(refusal);
+            return find("code").ok_or_else(|| OidcFlowError::Denied(refusal()));
         }
     }
 }
@@ -291,24 +312,23 @@ pub(crate) fn of_job(
     ) else {
         return Ok(None);
     };
-    let ask = || -> Result<String, String> {
-        let mut address = Url::parse(&address).map_err(|error| error.to_string())?;
+    let ask = || -> Result<String, OidcFlowError> {
+        let mut address = Url::parse(&address)?;
         address
             .query_pairs_mut()
             .append_pair("audience", &location.audience());
         let request = http()
             .get(address.as_str())
             .header("authorization", &format!("Bearer {token}"));
-        let mut answer = request.call().map_err(|error| error.to_string())?;
+        let mut answer = request.call()?;
         let text = answer
             .body_mut()
             .with_config()
             .limit(MAX_ANSWER)
-            .read_to_string()
-            .map_err(|error| error.to_string())?;
+            .read_to_string()?;
         serde_json::from_str(&text)
             .map(|issued: Issued| issued.value)
-            .map_err(|_| format!("the answer is {}", answer.status()))
+            .map_err(|_| OidcFlowError::NoToken(answer.status()))
     };
     let id_token = ask().map_err(|error| failed(provider, error))?;
     Ok(Some(Confirmation {

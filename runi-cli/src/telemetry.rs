@@ -26,6 +26,7 @@ const TOTALS: &str = "metrics";
 /// The greatest size of such a file, in bytes.
 const MAX_TOTALS: usize = 1 << 20;
 /// How often a member says that messages were dropped.
+#[cfg(feature = "cluster")]
 const REPORT: Duration = Duration::from_secs(60);
 
 /// Reads the environment variables, and names the wrong ones.
@@ -63,6 +64,7 @@ pub(crate) fn close(telemetry: &Telemetry, shell: &Shell) {
 }
 
 /// Says from time to time that more messages were dropped. Never ends.
+#[cfg(feature = "cluster")]
 pub(crate) async fn report_drops(telemetry: &Telemetry, shell: &Shell) {
     let mut known = telemetry.deliveries();
     loop {

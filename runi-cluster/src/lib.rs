@@ -49,7 +49,6 @@ mod server;
 mod store;
 mod util;
 
-pub use auth::oidc::{DiscoveryError, OidcEndpoints, http};
 pub use membership::backup::restore;
 pub use membership::error::NodeError;
 pub use membership::leave::{is_leaving, leave, occupy};

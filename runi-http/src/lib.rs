@@ -19,6 +19,7 @@
 //! ```
 
 mod client;
+pub mod oidc;
 mod retry;
 mod webhook;
 

@@ -57,6 +57,7 @@ pub mod scalar;
 pub mod schedule;
 pub mod schema;
 pub mod size;
+pub mod slice_report;
 pub mod sql;
 pub mod text;
 pub mod types;

@@ -6,6 +6,7 @@ mod tests;
 pub(crate) mod values;
 
 use crate::commands::{Command, HEADINGS};
+use crate::slice::SliceRequest;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use runi_lang::workspace::FileTree;
@@ -97,6 +98,9 @@ pub(crate) struct Global {
     /// Replaces the files on disk, for example with the contents of an artifact
     #[arg(skip)]
     pub files: Option<Arc<dyn FileTree>>,
+    /// Set if an agent started this process
+    #[arg(skip)]
+    pub slice: Option<Arc<SliceRequest>>,
     /// Print more details (-vv for even more)
     #[arg(short, long, action = clap::ArgAction::Count, global = true)]
     pub verbose: u8,

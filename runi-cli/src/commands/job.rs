@@ -10,16 +10,15 @@ use crate::commands::runs::trigger::target;
 use crate::error::{CommandError, Exit};
 use crate::render::cluster::print_state;
 use crate::shell::{Shell, Tone};
-use crate::slice::JOB;
 use crate::workspace;
 use clap::Args;
 use prost::Message;
-use runi_agent::JobReport;
 use runi_api::v1::run::State;
 use runi_api::v1::{GetRunRequest, JobOutput, JobStatus, StartJobRequest};
 use runi_lang::workspace::{FileTree, Workspace};
 use runi_model::ir::Pipeline;
 use runi_model::name::slug;
+use runi_model::slice_report::JobReport;
 use runi_sbom::{ArtifactReference, ArtifactTree};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -147,8 +146,10 @@ pub(super) fn place(workspace: &Workspace) -> String {
 
 /// Fails only if the job has failed. Rows that stay are its result.
 pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let request = JOB
-        .get()
+    let request = global
+        .slice
+        .as_ref()
+        .and_then(|slice| slice.job.as_ref())
         .and_then(|bytes| StartJobRequest::decode(bytes.as_slice()).ok());
     let request = request.ok_or_else(|| CommandError::usage("only an agent can start a job"))?;
     let artifact = artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)?;

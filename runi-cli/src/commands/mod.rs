@@ -7,7 +7,7 @@ mod build;
 mod changelog;
 mod check;
 mod ci;
-mod cluster;
+pub(crate) mod cluster;
 mod compile;
 mod completions;
 mod contract;
@@ -30,13 +30,13 @@ mod promote;
 mod publish;
 mod repl;
 mod replay;
-mod run;
+pub(crate) mod run;
 mod runs;
 mod show;
 mod synth;
 mod table;
 mod test;
-mod up;
+pub(crate) mod up;
 mod update;
 mod watch;
 
@@ -172,7 +172,7 @@ impl Command {
             Self::Build(args) => build::exec(args, global, shell),
             Self::Publish(args) => publish::exec(args, global, shell),
             Self::Artifact(command) => command.exec(global, shell),
-            Self::Up(args) => up::exec(args, global, shell),
+            Self::Up(args) => crate::node::run_server(args, global, shell),
             Self::Login(args) => login::exec(args, global, shell),
             Self::Cluster(command) => command.exec(global, shell),
             Self::Plan(args) => plan::exec(args, global, shell),

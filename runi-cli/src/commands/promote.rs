@@ -2,12 +2,12 @@
 
 use crate::cli::{DataFormat, Global};
 use crate::error::{CommandError, Exit};
-use crate::intervals::Schedule;
 use crate::render::text::{number, table};
 use crate::shell::{Shell, Tone};
 use crate::workspace;
 use clap::Args;
 use runi_engine::run::Promotion;
+use runi_engine::runner::BackfillPlanner;
 use runi_io::commit::sweep;
 use runi_io::connector::OwnPlace;
 use runi_io::run_log::RunLog;
@@ -105,10 +105,10 @@ pub(super) fn exec(
             .iter()
             .map(|promotion| promotion.stage(&options))
             .collect::<Result<Vec<_>, _>>()?;
-        let schedule = Schedule::new(&selected.pipelines, &options);
+        let planner = BackfillPlanner::new(&selected.pipelines, &options);
         for (promotion, staged) in promotions.iter().zip(staged) {
             let record = promotion.publish(staged, &options)?;
-            schedule.note(&record)?;
+            planner.mark_complete(&record)?;
             published.push(record);
         }
     }

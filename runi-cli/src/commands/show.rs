@@ -4,11 +4,11 @@ use super::run::{exit_when_overdue, interrupt_flag};
 use crate::cli::Global;
 use crate::comparison;
 use crate::error::{CommandError, Exit};
-use crate::intervals::{IntervalArgs, without_interval};
 use crate::render::text::{data_table, plural};
 use crate::shell::Shell;
 use crate::workspace;
 use clap::{Args, ValueEnum};
+use runi_engine::runner::{BackfillError, IntervalRange};
 use runi_lang::workspace::Workspace;
 use runi_model::diagnostics::nearest;
 use runi_model::interval::Interval;
@@ -61,7 +61,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     let selectors: Vec<String> = scenario.map(str::to_owned).into_iter().collect();
     let (workspace, pipelines) = workspace::select_pipelines(global, &selectors, is_json, shell)?;
     let (pipeline, at) = find(&pipelines, step, args.output)?;
-    let interval = IntervalArgs {
+    let interval = IntervalRange {
         start: args.start,
         end: args.start,
     };
@@ -70,7 +70,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
         .map(|unit| interval.intervals(unit, comparison::now()))
         .transpose()?;
     if intervals.is_none() && args.start.is_some() {
-        return Err(without_interval());
+        return Err(BackfillError::NoIntervals.into());
     }
     let during = intervals.and_then(|intervals| Some(pipeline.during(*intervals.first()?)));
     let pipeline = during.as_ref().unwrap_or(pipeline);

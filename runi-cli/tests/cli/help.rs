@@ -56,6 +56,7 @@ fn needs_cluster(example: &str) -> bool {
 }
 
 /// The examples for a cluster that runs already.
+#[cfg(feature = "cluster")]
 pub fn cluster_examples() -> Vec<String> {
     let is_wanted = |example: &String| {
         let starts = [

@@ -15,6 +15,7 @@ mod artifact_policies;
 mod artifacts;
 mod bad_input;
 mod beside;
+#[cfg(feature = "cluster")]
 mod cluster;
 mod comment;
 mod compatibility;
@@ -52,6 +53,7 @@ mod json_values;
 mod kafka;
 mod kept_rows;
 mod lineage;
+#[cfg(feature = "cluster")]
 mod login;
 mod lsp;
 mod missing_features;

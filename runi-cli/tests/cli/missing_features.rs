@@ -105,3 +105,18 @@ fn keyless_signing_and_verification_need_their_feature() {
         .exits(1)
         .stdout_has(&["--features keyless"]);
 }
+
+#[test]
+fn cluster_nodes_need_their_feature_but_clients_do_not() {
+    let space = Space::orders();
+
+    let result = space.runi(&["cluster", "restore", "missing.backup", "--state", "state"]);
+    assert_needs("cluster", cfg!(feature = "cluster"), result);
+
+    let plan = space
+        .command(&["plan"])
+        .env("RUNI_CLUSTER", "missing.json")
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&plan.stderr).contains("`missing.json`, which does not exist"));
+}

@@ -3,12 +3,13 @@
 use super::Auth;
 use super::accounts::{ACCOUNTS, AccountRecord};
 use super::audit::record;
-use super::oidc::{self, IdTokenError, OidcEndpoints, VerifiedIdentity};
+use super::oidc::{self, IdTokenError, VerifiedIdentity};
 use crate::store::table::{Key, Protobuf, Table};
 use crate::store::{BarnError, Transaction};
 use crate::util::blocking;
 use jsonwebtoken::jwk::JwkSet;
 use runi_api::{audience, v1 as api};
+use runi_http::oidc::OidcEndpoints;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -116,8 +117,10 @@ impl Auth {
                 known.insert(issuer.to_owned(), (Instant::now(), old.clone()));
 
                 let asked = issuer.to_owned();
-                let response =
-                    tokio::task::spawn_blocking(move || OidcEndpoints::of(&asked)?.keys()).await;
+                let response = tokio::task::spawn_blocking(move || {
+                    OidcEndpoints::of(&asked)?.keys::<JwkSet>()
+                })
+                .await;
                 // The caller is unauthenticated, so network errors are only logged.
                 let keys = match response {
                     Ok(Ok(keys)) => Some(keys),

@@ -1,4 +1,3 @@
-//! [OIDC discovery](https://openid.net/specs/openid-connect-discovery-1_0.html) and
 //! [ID token validation](https://openid.net/specs/openid-connect-core-1_0.html#IDTokenValidation).
 
 use super::accounts::is_name;
@@ -10,16 +9,10 @@ use jsonwebtoken::{
 use runi_api::v1::Provider;
 use runi_lang::workspace::manifest::Identity;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::fmt::Display;
-use std::time::Duration;
-use url::{Host, Url};
+use url::Url;
 
-/// How long a provider may take to respond.
-const TIMEOUT: Duration = Duration::from_secs(4);
-/// The maximum size of its documents, in bytes.
-const MAX_DOCUMENT: u64 = 1 << 20;
 /// The maximum length of a token, in bytes.
 const MAX_TOKEN: usize = 64 << 10;
 /// The maximum age of a token, in seconds.
@@ -38,17 +31,6 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::ES384,
     Algorithm::EdDSA,
 ];
-
-/// Why the metadata of an OIDC provider cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum DiscoveryError {
-    #[error("`{url}` cannot be read: {reason}")]
-    Fetch { url: String, reason: String },
-    #[error("`{expected}` calls itself `{found}`; use this address")]
-    IssuerMismatch { expected: String, found: String },
-    #[error("`{issuer}` names `{endpoint}`, which does not begin with `https://`")]
-    InsecureEndpoint { issuer: String, endpoint: String },
-}
 
 /// Why an ID token is rejected.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +71,7 @@ pub(crate) enum IdTokenError {
     InvalidName,
 }
 
+<<<<<<< HEAD
 /// The discovery document of an OIDC provider.
 #[derive(Debug, Clone, Deserialize)]
 pub struct OidcEndpoints {
@@ -198,6 +181,8 @@ pub(crate) fn is_secure(address: &str) -> bool {
     url.scheme() == "https" || url.scheme() == "http" && is_local
 }
 
+=======
+>>>>>>> 450c8b31 (refactor: plan backfills in the engine, pass slices a request, and make the cluster a cargo feature)
 /// The unverified `iss` claim of a token.
 pub(crate) fn issuer(token: &str) -> Result<String, IdTokenError> {
     #[derive(Deserialize)]

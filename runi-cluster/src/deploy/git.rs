@@ -5,12 +5,12 @@
 //! the protocol of the address, and follows no redirect.
 
 use crate::auth::accounts::is_name;
-use crate::auth::oidc::is_secure;
 use crate::store::keys::environment_id;
 use crate::store::table::{Key, Protobuf, Table};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use runi_api::v1::Repository;
+use runi_http::oidc::is_secure;
 use runi_model::name::slug;
 use std::collections::BTreeSet;
 use std::path::Path;

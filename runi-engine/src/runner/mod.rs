@@ -3,8 +3,11 @@
 //! The order follows from the paths that the pipelines read and write, so no workspace is needed. The caller of [`run_all`] renders its
 //! events.
 
+mod backfill;
 mod early;
 mod order;
+
+pub use backfill::{BackfillError, BackfillNotice, BackfillPlanner, IntervalRange, IntervalSpan};
 
 use crate::error::EngineError;
 use crate::run::{Progress, RunOptions, RunOutcome, catch_up, run};
@@ -36,6 +39,11 @@ pub enum Event<'a> {
     },
     /// The pipeline will not start.
     NotRun(&'a NotRun),
+    /// The last run succeeded, but [`BackfillPlanner::run`] could not mark its interval as complete.
+    MarkerFailed {
+        slug: &'a str,
+        error: &'a EngineError,
+    },
 }
 
 /// Each pipeline is either in `runs` or in `not_run`.

@@ -1,24 +1,11 @@
-//! `runi cluster agent`: runs scenarios of a cluster on this node.
+//! The arguments of `runi cluster agent`, most of which `runi up` shares.
 
-use crate::cli::Global;
 use crate::cli::values::key_value;
-use crate::commands::run::interrupt_flag;
-use crate::error::{CommandError, Exit};
-use crate::shell::{Shell, Tone};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use runi_agent::{Agent, DataDirectory, ServerConnector};
 use runi_api::JoinToken;
-use runi_api::v1::{Certificate, Resources};
-use runi_cluster::{
-    NodeIdentity, is_leaving, join_as_agent, occupy, remember_servers, store_certificate,
-};
-use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-use tonic::transport::Channel;
 
 #[derive(Debug, Args)]
 #[command(
@@ -39,11 +26,11 @@ pub(crate) struct NodeArgs {
     pub own: StateArgs,
     /// Data directory available to scenarios, optionally restricted to one herd
     #[arg(long, value_name = "[HERD=]DIR")]
-    pub data: Vec<DataDirectory>,
+    pub data: Vec<String>,
     /// Node label, which herds select with `[isolation] nodes`
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = key_value)]
     pub labels: Vec<(String, String)>,
-    /// Keep runs away, unless their herd has this word in `[isolation] tolerates`
+    /// Node taint; only herds that list it run here, see `[isolation] tolerates`
     #[arg(long = "taint", value_name = "WORD", value_parser = NonEmptyStringValueParser::new())]
     pub taints: Vec<String>,
 }
@@ -59,259 +46,12 @@ pub(crate) struct StateArgs {
     pub state: Option<PathBuf>,
 }
 
-/// A file keeps the token out of the list of processes.
-pub(crate) fn parse_join_token(text: &str) -> Result<JoinToken, String> {
-    let path = Path::new(text);
-    let file = if path.exists() {
-        Some(std::fs::read_to_string(path).map_err(|error| error.to_string())?)
+/// Accepts a token or the path of a file with one. A file keeps it out of the process list.
+pub(crate) fn parse_join_token(text: &str) -> io::Result<JoinToken> {
+    let token = if Path::new(text).exists() {
+        std::fs::read_to_string(text)?
     } else {
-        None
+        text.to_owned()
     };
-    file.as_deref()
-        .unwrap_or(text)
-        .parse::<JoinToken>()
-        .map_err(|error| error.to_string())
-}
-
-/// A directory for one herd must not lie in one that others can use.
-fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
-    let paths = data.iter().map(|data| {
-        data.path
-            .canonicalize()
-            .map_err(CommandError::io("use", &data.path))
-    });
-    let paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
-    for (inner, path) in data.iter().zip(&paths) {
-        let Some(herd) = &inner.herd else { continue };
-        let outer = data
-            .iter()
-            .zip(&paths)
-            .find(|(outer, around)| outer.herd.as_ref() != Some(herd) && path.starts_with(around));
-        if let Some((outer, _)) = outer {
-            let message = format!(
-                "`{}` is only for the herd `{herd}`, but lies in `{}`",
-                inner.path.display(),
-                outer.path.display()
-            );
-            return Err(
-                CommandError::usage(format!("{message}, which others can use"))
-                    .hint("name separate directories with `--data`"),
-            );
-        }
-    }
-    Ok(())
-}
-
-impl StateArgs {
-    pub(crate) fn name(&self) -> String {
-        let host = || std::fs::read_to_string("/etc/hostname").unwrap_or_default();
-        let name = runi_model::name::slug(self.name.clone().unwrap_or_else(host).trim());
-        if name.is_empty() {
-            "local".to_owned()
-        } else {
-            name
-        }
-    }
-
-    /// Creates the directory if it is missing.
-    pub(crate) fn directory(&self, global: &Global) -> Result<PathBuf, CommandError> {
-        let directory = match &self.state {
-            Some(directory) => std::path::absolute(global.directory().join(directory))
-                .map_err(CommandError::io("use", directory))?,
-            None => runi_state::user_directory("cluster")
-                .map_err(CommandError::io("create", "~/.local/state/runi/cluster"))?,
-        };
-        runi_state::create_private_directory(&directory)
-            .map_err(CommandError::io("create", &directory))?;
-        Ok(directory)
-    }
-}
-
-impl NodeArgs {
-    /// Starts the agent of this node, and says what it offers.
-    pub(crate) fn start(
-        &self,
-        identity: Arc<NodeIdentity>,
-        servers: &[String],
-        directory: &Path,
-        data: Vec<DataDirectory>,
-        shell: &Shell,
-    ) -> Result<Arc<Agent>, CommandError> {
-        for DataDirectory { herd, path } in &data {
-            if !path.is_dir() {
-                return Err(CommandError::usage(format!(
-                    "`--data`: `{}` is not a directory",
-                    path.display()
-                )));
-            }
-            let herd = herd.as_ref().map_or_else(
-                || "all herds".to_owned(),
-                |herd| format!("the herd `{herd}`"),
-            );
-            shell.status(
-                Tone::Note,
-                "Using",
-                &format!("the data in `{}` for {herd}", path.display()),
-            );
-        }
-        check_separate(&data)?;
-        if data.is_empty() {
-            shell.warn("this node has no data directory; add one with `--data DIR`");
-        }
-        let options = runi_agent::AgentOptions {
-            name: identity.name().to_owned(),
-            program: std::env::current_exe().map_err(CommandError::io("find", "runi"))?,
-            directory: directory.join("agent"),
-            data,
-            labels: self.labels.iter().cloned().collect::<BTreeMap<_, _>>(),
-            taints: self.taints.clone(),
-            capacity: capacity(),
-            engine: crate::workspace::engine,
-        };
-        let known = Known {
-            identity: Mutex::new(identity),
-            directory: directory.to_owned(),
-        };
-        let agent = Agent::new(options, Box::new(known), servers)
-            .map_err(CommandError::io("write", directory))?;
-        for problem in agent.unenforced() {
-            shell.warn(problem);
-        }
-        Ok(agent)
-    }
-}
-
-/// The servers of the cluster, as the files of this node know them.
-struct Known {
-    identity: Mutex<Arc<NodeIdentity>>,
-    directory: PathBuf,
-}
-
-impl Known {
-    fn identity(&self) -> MutexGuard<'_, Arc<NodeIdentity>> {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-#[tonic::async_trait]
-impl ServerConnector for Known {
-    fn connect(&self, address: &str) -> Result<Channel, runi_api::ConnectError> {
-        self.identity().channel(address)
-    }
-
-    fn remember(&self, addresses: &[String]) {
-        if let Err(error) = remember_servers(&self.directory, addresses) {
-            tracing::warn!(%error, "the addresses of the cluster cannot be stored");
-        }
-    }
-
-    fn renew(&self, certificate: &Certificate) -> bool {
-        if self.identity().is_server() {
-            return false;
-        }
-        if let Err(error) = store_certificate(&self.directory, certificate) {
-            tracing::warn!(%error, "the new certificate cannot be stored");
-        }
-        let renewed = self.identity().renewed(certificate);
-        *self.identity() = Arc::new(renewed);
-        true
-    }
-}
-
-/// All cores, and three quarters of the memory.
-fn capacity() -> Resources {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
-    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = text.lines().find_map(|line| {
-        line.strip_prefix("MemTotal:")?
-            .trim()
-            .strip_suffix(" kB")?
-            .parse::<u64>()
-            .ok()
-    });
-    // Other systems do not tell it in a file.
-    let memory = total.map_or(8 << 30, |kilobytes| kilobytes * 1024);
-    Resources {
-        cpu_milli: cores * 1000,
-        memory: memory / 4 * 3,
-        io: 0,
-    }
-}
-
-/// Servers and agents have secrets and keys in their memory.
-pub(crate) fn protect_memory() -> Result<(), CommandError> {
-    runi_agent::protect_memory().map_err(|error| {
-        CommandError::environment(format!("cannot keep secrets out of core dumps: {error}"))
-            .hint("allow the system calls `prctl` and `prlimit64` for this process")
-    })
-}
-
-pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    runtime.map_err(|error| {
-        CommandError::environment(format!("cannot start the async runtime: {error}"))
-    })
-}
-
-/// Serves the cluster until a signal ends this process, or the node has left.
-pub(crate) async fn serve(
-    agent: Arc<Agent>,
-    directory: &Path,
-    shell: &Shell,
-) -> Result<(), CommandError> {
-    let interrupt = interrupt_flag();
-    let serving = tokio::spawn(Arc::clone(&agent).serve());
-    while !interrupt.load(Relaxed) {
-        if serving.is_finished() {
-            let refused = serving
-                .await
-                .map_err(|error| CommandError::environment(error.to_string()))?;
-            if !is_leaving(directory) {
-                return Err(CommandError::environment(refused.message()));
-            }
-            shell.status(Tone::Good, "Left", "the cluster");
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    shell.status(
-        Tone::Note,
-        "Stopping",
-        "the agent; unfinished runs will be retried",
-    );
-    serving.abort();
-    agent.stop().await;
-    Ok(())
-}
-
-pub(super) fn exec(args: &AgentArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    protect_memory()?;
-    let node = &args.node;
-    let directory = node.own.directory(global)?;
-    let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
-    runtime()?.block_on(async {
-        let (identity, servers) =
-            join_as_agent(&directory, &node.own.name(), node.join.as_ref()).await?;
-        let identity = Arc::new(identity);
-        let agent = node.start(
-            Arc::clone(&identity),
-            &servers,
-            &directory,
-            node.data.clone(),
-            shell,
-        )?;
-        shell.status(
-            Tone::Good,
-            "Ready",
-            &format!(
-                "`{}` for the cluster at {}",
-                identity.name(),
-                servers.join(", ")
-            ),
-        );
-        serve(agent, &directory, shell).await?;
-        Ok(Exit::Ok)
-    })
+    token.parse::<JoinToken>().map_err(io::Error::other)
 }

@@ -1,6 +1,6 @@
 //! `runi cluster`: administers a cluster's nodes, access control, deployments and reports.
 
-pub(super) mod agent;
+pub(crate) mod agent;
 mod approve;
 mod audit;
 mod auth;
@@ -9,12 +9,13 @@ mod config;
 mod cost;
 mod evidence;
 mod gitops;
-mod nodes;
+pub(crate) mod nodes;
 mod rollback;
 mod secret;
 
 use crate::cli::{FormatArgs, Global};
 use crate::error::{CommandError, Exit};
+use crate::node;
 use crate::shell::Shell;
 use clap::Subcommand;
 
@@ -70,13 +71,13 @@ impl ClusterCommand {
         match self {
             Self::Status(args) => nodes::status(args, shell),
             Self::JoinToken(args) => nodes::join_token(args, shell),
-            Self::Join(args) => nodes::join(args, global, shell),
-            Self::Leave(args) => nodes::leave(args, global, shell),
+            Self::Join(args) => node::join(args, global, shell),
+            Self::Leave(args) => node::leave(args, global, shell),
             Self::Drain(args) => nodes::drain(args, shell),
             Self::Remove(args) => nodes::remove(args, shell),
             Self::Backup(args) => nodes::backup(args, global, shell),
-            Self::Restore(args) => nodes::restore(args, global, shell),
-            Self::Agent(args) => agent::exec(args, global, shell),
+            Self::Restore(args) => node::restore(args, global, shell),
+            Self::Agent(args) => node::run_agent(args, global, shell),
             Self::Auth(command) => command.exec(global, shell),
             Self::Audit(args) => audit::exec(args, shell),
             Self::Evidence(args) => evidence::exec(args, shell),

@@ -2,9 +2,9 @@
 
 use crate::cli::{DataFormat, FormatArgs, Global};
 use crate::cluster::Cluster;
-use crate::commands::cluster::agent::{StateArgs, parse_join_token, runtime};
+use crate::commands::cluster::agent::{StateArgs, parse_join_token};
 use crate::error::{CommandError, Exit};
-use crate::render::text::{bytes, plural, table};
+use crate::render::text::{bytes, table};
 use crate::shell::{Shell, Tone};
 use clap::Args;
 use runi_api::JoinToken;
@@ -171,52 +171,6 @@ pub(super) fn join_token(args: &JoinTokenArgs, shell: &Shell) -> Result<Exit, Co
     Ok(Exit::Ok)
 }
 
-pub(super) fn join(args: &JoinArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
-    let (directory, name) = (args.node.directory(global)?, args.node.name());
-    runtime()?.block_on(runi_cluster::join(
-        &directory,
-        &name,
-        &args.token,
-        !args.agent,
-    ))?;
-    let start = if args.agent {
-        "cluster agent"
-    } else {
-        "up --listen 0.0.0.0:7411 --address HOST"
-    };
-    shell.status(
-        Tone::Good,
-        "Joined",
-        &format!(
-            "as `{name}`; `runi {start} --state {}` starts it",
-            directory.display()
-        ),
-    );
-    Ok(Exit::Ok)
-}
-
-pub(super) fn leave(
-    args: &LeaveArgs,
-    global: &Global,
-    shell: &Shell,
-) -> Result<Exit, CommandError> {
-    let directory = StateArgs {
-        name: None,
-        state: args.state.clone(),
-    }
-    .directory(global)?;
-    let waiting = |runs| {
-        shell.status(
-            Tone::Note,
-            "Waiting",
-            &format!("for {} to finish", plural(runs, "run")),
-        )
-    };
-    let name = runtime()?.block_on(runi_cluster::leave(&directory, waiting))?;
-    shell.status(Tone::Good, "Left", &format!("the cluster as `{name}`"));
-    Ok(Exit::Ok)
-}
-
 pub(super) fn drain(args: &DrainArgs, shell: &Shell) -> Result<Exit, CommandError> {
     let cluster = Cluster::connect()?;
     let request = DrainNodeRequest {
@@ -269,33 +223,6 @@ pub(super) fn backup(
         "Copied",
         &format!("{} to `{}`", bytes(size), file.display()),
     );
-    Ok(Exit::Ok)
-}
-
-pub(super) fn restore(
-    args: &RestoreArgs,
-    global: &Global,
-    shell: &Shell,
-) -> Result<Exit, CommandError> {
-    let directory = args.node.directory(global)?;
-    runi_cluster::restore(
-        &global.directory().join(&args.file),
-        &directory,
-        &args.node.name(),
-    )?;
-    shell.status(
-        Tone::Good,
-        "Restored",
-        &format!(
-            "`{}`; `runi up --state {0}` starts the cluster",
-            directory.display()
-        ),
-    );
-    shell.warn("accounts, tokens and secrets are as they were at the time of the backup");
-    shell.help("repeat any later revocations and secret changes; an outdated mask key produces different hashes");
-    shell.help(
-                    "stop all old nodes first, because their streams keep running; if the address changes, start agents with a new `--join`",
-                );
     Ok(Exit::Ok)
 }
 

@@ -55,7 +55,7 @@ pub(super) fn exec(
     let cluster = Cluster::connect().map_err(|error| {
         error.hint("`runi dashboard --out DIR` writes the pages of a workspace without a cluster")
     })?;
-    let runtime = crate::commands::cluster::agent::runtime()?;
+    let runtime = crate::machine::runtime()?;
     let in_use = |error| {
         CommandError::environment(format!("cannot listen on this machine: {error}"))
             .hint("choose another port with `--port`")

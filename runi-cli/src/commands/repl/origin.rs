@@ -4,10 +4,10 @@ use super::ReplArgs;
 use crate::cli::{DataFormat, Global};
 use crate::commands::init;
 use crate::error::{CommandError, Exit};
-use crate::intervals::IntervalArgs;
 use crate::shell::Shell;
 use crate::{comparison, workspace};
 use runi_engine::run::RunOptions;
+use runi_engine::runner::IntervalRange;
 use runi_io::Blame;
 use runi_lang::workspace::{FileTree, MemoryTree, WorkingCopy, Workspace};
 use runi_model::ir::scheme;
@@ -93,7 +93,7 @@ impl Origin {
             let Some(unit) = pipeline.interval else {
                 continue;
             };
-            let intervals = IntervalArgs {
+            let intervals = IntervalRange {
                 start: self.args.start,
                 end: self.args.start,
             }

@@ -5,7 +5,7 @@ mod service;
 
 use crate::cli::{DataFormat, Global};
 use crate::error::{CommandError, Exit};
-use crate::intervals::{IntervalArgs, Schedule, offer_readers};
+use crate::intervals::{IntervalArgs, offer_readers, print_notice};
 use crate::machine::check_threads;
 use crate::progress::ProgressThread;
 use crate::render::run::to_text;
@@ -14,19 +14,18 @@ use crate::shell::{Shell, Tone, write_stderr};
 use crate::telemetry::Exports;
 use crate::{artifact, comparison, keys, workspace};
 use clap::Args;
-use runi_connectors::file_connectors;
 use runi_diff::Request;
 use runi_engine::run::{Rerun, RunOptions, RunOutcome};
-use runi_engine::runner::{Event, run_all};
+use runi_engine::runner::{BackfillPlanner, Event, Summary};
 use runi_io::alerts::send_not_started;
 use runi_io::commit::{SweepReport, sweep};
 use runi_io::run_log::LastOutputs;
 use runi_lang::workspace::manifest::Purpose;
-use runi_lang::workspace::{FileTree, Runnable};
+use runi_lang::workspace::{Runnable, Workspace};
 use runi_model::diagnostics::run::OUTPUT_REFUSED;
 use runi_model::ir::Pipeline;
 use runi_model::record::{NotRun, NotRunReason, NotWritten, RunRecord, RunStatus};
-use runi_sbom::{ArtifactReference, ArtifactTree, sign_outputs};
+use runi_sbom::{Artifact, ArtifactReference, ArtifactSigner, ArtifactTree, sign_outputs};
 use serde_json::json;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -95,46 +94,14 @@ const NOT_RUN_SHOWN: usize = 5;
 pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let is_json = args.format == DataFormat::Json;
     check_threads()?;
-    let artifact = args
-        .artifact
-        .as_ref()
-        .map(|reference| artifact::open_verified(reference, args.policy.as_deref(), global, shell))
-        .transpose()?;
-    let files = match &artifact {
-        Some(artifact) => {
-            shell.status(
-                Tone::Note,
-                "Using",
-                &format!("the artifact {}", artifact::name(artifact)),
-            );
-            Some(
-                Arc::new(ArtifactTree::new(artifact.files()?, global.directory()))
-                    as Arc<dyn FileTree>,
-            )
-        }
-        None => None,
-    };
-    let global = &Global {
-        files,
-        ..global.clone()
-    };
+
+    let mut global = global.clone();
+    let artifact = open_artifact(args, &mut global, shell)?;
+    let global = &global;
     let root = workspace::root(global)?;
-    if let Some(artifact) = &artifact {
-        artifact::remember_run(artifact, &root)?;
-    }
-    // A missing key should be known before the run.
-    let key = match &args.sign {
-        Some(name) => {
-            let settings = artifact::settings(args.policy.as_deref(), global)?;
-            Some(keys::load(
-                Some(name.as_str()).filter(|name| !name.is_empty()),
-                "--sign=",
-                Purpose::Outputs,
-                &settings,
-            )?)
-        }
-        None => None,
-    };
+    // Fail before the run if the key is missing.
+    let key = signing_key(args, global)?;
+
     // Even if the workspace has errors now, a killed run must not stay half-published.
     let connectors = workspace::connectors(&workspace::open(global)?, &root);
     let swept = sweep(&root, &connectors)?;
@@ -155,7 +122,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     if args.changed.is_some() && selectors.is_empty() {
         shell.note("no scenario has changed");
         if is_json {
-            shell.print_json(&json!({ "runs": [], "not_run": [], "quarantined": [] }))?;
+            print_json(&Summary::default(), shell)?;
         }
         return Ok(Exit::Ok);
     }
@@ -173,7 +140,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     if let Some(artifact) = artifact.as_ref().filter(|_| global.variables.is_empty()) {
         artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
     }
-    let mut options = RunOptions::new(root, file_connectors());
+    let mut options = RunOptions::new(root, connectors);
     options.artifact = artifact.map(|artifact| artifact.digest().to_string());
     options.project.clone_from(&workspace.manifest().name);
     if let Some(sink) = &args.rerun {
@@ -183,27 +150,17 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
             &swept.publishes.completed,
         )?;
     }
-    options.workers = args.workers.map(usize::from);
-    options.memory_limit = args.memory;
-    options.slices = crate::slice::steps();
-    if let Some(written) = crate::slice::WRITTEN.get() {
-        options.last_outputs = Arc::new(LastOutputs::of_others(&options.root, written)?);
-    }
-    options.connectors = connectors;
     options.secrets = workspace::secrets(
         &workspace,
         selected.pipelines.iter().flat_map(Pipeline::secrets),
     );
-    options.interrupt = interrupt_flag();
-    exit_when_overdue(Arc::clone(&options.interrupt));
-    options.waits = args.wait;
-    options.jobs = usize::from(args.jobs);
-    (options.stream.closes, options.stream.accepts_gaps) = (args.close, args.accept_gaps);
+    configure(&mut options, args, global)?;
+
     follow::check_flags(args, &selected.pipelines)?;
     if let Some(pipeline) = selected
         .pipelines
         .first()
-        .filter(|_| args.follow && crate::slice::is_inside())
+        .filter(|_| args.follow && global.slice.is_some())
     {
         return Ok(service::exec(pipeline, &options, shell));
     }
@@ -211,109 +168,14 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
         let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);
         return follow::exec(&selected.pipelines, &options, is_json, &mut exports, shell);
     }
-    let mut schedule = Schedule::new(&selected.pipelines, &options);
-    let pipelines = schedule.missing(&args.intervals, comparison::now(), shell)?;
-    let mut exports = Exports::new(&workspace, &options.root, &selected.pipelines, shell);
-    let mut progress_thread = None;
-    let mut not_run = 0;
-    let summary = run_all(
-        &pipelines,
-        &options,
-        args.keep_going,
-        &mut |event| match event {
-            Event::Started { pipeline, progress } => {
-                schedule.start(pipeline);
-                exports.started(pipeline, progress);
-                progress_thread = Some(ProgressThread::start(shell, &pipeline.slug, progress));
-            }
-            Event::Finished(outcome) => {
-                progress_thread = None;
-                exports.finished(&outcome.record);
-                print_outcome(outcome, is_json, shell);
-                if let Err(error) = schedule.note(&outcome.record) {
-                    shell.error(&(&error).into());
-                    schedule.problem = Some(error.blame());
-                }
-            }
-            Event::Waiting { pipeline, wait } => {
-                exports.waits();
-                shell.status(
-                    Tone::Warn,
-                    "Retrying",
-                    &format!(
-                        "`{}` in {}",
-                        pipeline.slug,
-                        runi_model::scalar::Duration {
-                            ms: wait.as_millis() as u64
-                        }
-                    ),
-                );
-            }
-            Event::NotRun(scenario) => {
-                not_run += 1;
-                if not_run <= NOT_RUN_SHOWN {
-                    shell.status(Tone::Warn, "Skipped", &reason(scenario));
-                }
-            }
-        },
-    )?;
-    exports.end();
-    if not_run > NOT_RUN_SHOWN {
-        shell.status(
-            Tone::Warn,
-            "Skipped",
-            &format!("{} more", not_run - NOT_RUN_SHOWN),
-        );
-    }
-    if summary
-        .not_run
-        .iter()
-        .any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. }))
-    {
-        shell.help("`--keep-going` runs scenarios that do not depend on a failed one");
-    }
-    if args.rerun.is_some() && summary.blame().is_none() {
-        offer_readers(&workspace, &selected.pipelines, &args.intervals, shell);
-    }
-    if let Some((name, key)) = &key {
-        for outcome in summary
-            .runs
-            .iter()
-            .filter(|outcome| outcome.record.status == RunStatus::Succeeded)
-        {
-            if let Some(path) = sign_outputs(&options.root, &outcome.record, key)? {
-                shell.status(
-                    Tone::Good,
-                    "Signed",
-                    &format!(
-                        "the outputs of `{}` with the key `{name}`: `{}`",
-                        outcome.record.slug,
-                        path.display()
-                    ),
-                );
-            }
-        }
-    }
-    if is_json {
-        let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
-        let quarantined: Vec<_> = summary
-            .runs
-            .iter()
-            .flat_map(|outcome| &outcome.quarantined)
-            .collect();
-        shell.print_json(
-            &json!({ "runs": runs, "not_run": summary.not_run, "quarantined": quarantined }),
-        )?;
-    }
+
+    let failure = run_batches(&workspace, &selected.pipelines, &options, key, args, shell)?;
     let recovered = if swept.publishes.refused.is_empty() {
         Exit::Ok
     } else {
         Exit::Refused
     };
-    Ok(summary
-        .blame()
-        .or(schedule.problem)
-        .map_or(recovered, Exit::from))
+    Ok(failure.unwrap_or(recovered))
 }
 
 /// Selects the scenarios that changed since a revision, or else the default branch, and all that read from them.
@@ -349,7 +211,7 @@ fn send_alerts(selected: &Runnable, root: &Path, exports: &mut Exports<'_>, shel
 }
 
 /// How long a run has to stop after a signal. Service managers wait 30 s or longer before they kill a process.
-const PATIENCE: Duration = Duration::from_secs(20);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Ends the process if it outlives a signal for long. A request to a server does not notice signals.
 pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
@@ -360,7 +222,7 @@ pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
             while !interrupt.load(Relaxed) {
                 std::thread::sleep(Duration::from_millis(200));
             }
-            std::thread::sleep(PATIENCE);
+            std::thread::sleep(SHUTDOWN_TIMEOUT);
             write_stderr(
                 false,
                 "error: the run did not stop in time; the next run will recover its outputs",
@@ -370,7 +232,7 @@ pub(super) fn exit_when_overdue(interrupt: Arc<AtomicBool>) {
 }
 
 /// A flag that a signal sets. A second signal ends the process.
-pub(super) fn interrupt_flag() -> Arc<AtomicBool> {
+pub(crate) fn interrupt_flag() -> Arc<AtomicBool> {
     let interrupt = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&interrupt);
     // This fails only if there already is a handler, and nothing else in this process sets one.
@@ -451,4 +313,206 @@ fn parse_memory(text: &str) -> Result<usize, &'static str> {
         Some(..16_000_000) => Err("must be at least 16MB"),
         Some(bytes) => Ok(bytes),
     }
+}
+
+/// Verifies the artifact of `--artifact`, and makes `global` use its files.
+fn open_artifact(
+    args: &RunArgs,
+    global: &mut Global,
+    shell: &Shell,
+) -> Result<Option<Artifact>, CommandError> {
+    let Some(reference) = &args.artifact else {
+        return Ok(None);
+    };
+
+    let artifact = artifact::open_verified(reference, args.policy.as_deref(), global, shell)?;
+    shell.status(
+        Tone::Note,
+        "Using",
+        &format!("the artifact {}", artifact::name(&artifact)),
+    );
+
+    global.files = Some(Arc::new(ArtifactTree::new(
+        artifact.files()?,
+        global.directory(),
+    )));
+    artifact::remember_run(&artifact, &workspace::root(global)?)?;
+    Ok(Some(artifact))
+}
+
+/// Loads the key of `--sign`, with its name.
+fn signing_key(
+    args: &RunArgs,
+    global: &Global,
+) -> Result<Option<(String, ArtifactSigner)>, CommandError> {
+    let Some(name) = &args.sign else {
+        return Ok(None);
+    };
+
+    let settings = artifact::settings(args.policy.as_deref(), global)?;
+    let name = Some(name.as_str()).filter(|name| !name.is_empty());
+    keys::load(name, "--sign=", Purpose::Outputs, &settings).map(Some)
+}
+
+/// Applies the flags, and the request of the slice that this process runs in.
+fn configure(
+    options: &mut RunOptions,
+    args: &RunArgs,
+    global: &Global,
+) -> Result<(), CommandError> {
+    options.workers = args.workers.map(usize::from);
+    options.memory_limit = args.memory;
+    options.waits = args.wait;
+    options.jobs = usize::from(args.jobs);
+    options.stream.closes = args.close;
+    options.stream.accepts_gaps = args.accept_gaps;
+
+    if let Some(slice) = &global.slice {
+        options.slices = slice.steps.clone();
+        options.last_outputs = Arc::new(LastOutputs::of_others(
+            &options.root,
+            &slice.upstream_outputs,
+        )?);
+    }
+
+    options.interrupt = interrupt_flag();
+    exit_when_overdue(Arc::clone(&options.interrupt));
+    Ok(())
+}
+
+fn run_with_progress(
+    planner: &mut BackfillPlanner<'_>,
+    pipelines: &[Pipeline],
+    options: &RunOptions,
+    args: &RunArgs,
+    exports: &mut Exports<'_>,
+    shell: &Shell,
+) -> Result<Summary, CommandError> {
+    let mut progress_thread = None;
+    let mut not_run = 0;
+    let summary = planner.run(
+        pipelines,
+        options,
+        args.keep_going,
+        &mut |event| match event {
+            Event::Started { pipeline, progress } => {
+                exports.started(pipeline, progress);
+                progress_thread = Some(ProgressThread::start(shell, &pipeline.slug, progress));
+            }
+            Event::Finished(outcome) => {
+                progress_thread = None;
+                exports.finished(&outcome.record);
+                print_outcome(outcome, args.format == DataFormat::Json, shell);
+            }
+            Event::MarkerFailed { error, .. } => {
+                shell.error(&error.into());
+            }
+            Event::Waiting { pipeline, wait } => {
+                exports.waits();
+                shell.status(
+                    Tone::Warn,
+                    "Retrying",
+                    &format!(
+                        "`{}` in {}",
+                        pipeline.slug,
+                        runi_model::scalar::Duration {
+                            ms: wait.as_millis() as u64
+                        }
+                    ),
+                );
+            }
+            Event::NotRun(scenario) => {
+                not_run += 1;
+                if not_run <= NOT_RUN_SHOWN {
+                    shell.status(Tone::Warn, "Skipped", &reason(scenario));
+                }
+            }
+        },
+    )?;
+    exports.end();
+    if not_run > NOT_RUN_SHOWN {
+        shell.status(
+            Tone::Warn,
+            "Skipped",
+            &format!("{} more", not_run - NOT_RUN_SHOWN),
+        );
+    }
+    if summary
+        .not_run
+        .iter()
+        .any(|scenario| matches!(scenario.reason, NotRunReason::Stopped { .. }))
+    {
+        shell.help("`--keep-going` runs scenarios that do not depend on a failed one");
+    }
+    Ok(summary)
+}
+
+fn sign_runs(
+    summary: &Summary,
+    root: &Path,
+    name: &str,
+    key: &ArtifactSigner,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    for outcome in summary
+        .runs
+        .iter()
+        .filter(|outcome| outcome.record.status == RunStatus::Succeeded)
+    {
+        if let Some(path) = sign_outputs(root, &outcome.record, key)? {
+            shell.status(
+                Tone::Good,
+                "Signed",
+                &format!(
+                    "the outputs of `{}` with the key `{name}`: `{}`",
+                    outcome.record.slug,
+                    path.display()
+                ),
+            );
+        }
+    }
+    Ok(())
+}
+
+fn print_json(summary: &Summary, shell: &Shell) -> Result<(), CommandError> {
+    let runs: Vec<&RunRecord> = summary.runs.iter().map(|outcome| &outcome.record).collect();
+    let quarantined: Vec<_> = summary
+        .runs
+        .iter()
+        .flat_map(|outcome| &outcome.quarantined)
+        .collect();
+    shell.print_json(
+        &json!({ "runs": runs, "not_run": summary.not_run, "quarantined": quarantined }),
+    )
+}
+
+/// Runs everything that is due, and returns the exit code if something failed.
+fn run_batches(
+    workspace: &Workspace,
+    selected: &[Pipeline],
+    options: &RunOptions,
+    key: Option<(String, ArtifactSigner)>,
+    args: &RunArgs,
+    shell: &Shell,
+) -> Result<Option<Exit>, CommandError> {
+    let mut planner = BackfillPlanner::new(selected, options);
+    let pipelines = planner.plan(
+        args.intervals.range(),
+        comparison::now(),
+        &mut |pipeline, notice| print_notice(pipeline, notice, shell),
+    )?;
+    let mut exports = Exports::new(workspace, &options.root, selected, shell);
+    let summary = run_with_progress(&mut planner, &pipelines, options, args, &mut exports, shell)?;
+
+    if args.rerun.is_some() && summary.blame().is_none() {
+        offer_readers(workspace, selected, &args.intervals, shell);
+    }
+    if let Some((name, key)) = &key {
+        sign_runs(&summary, &options.root, name, key, shell)?;
+    }
+    if args.format == DataFormat::Json {
+        print_json(&summary, shell)?;
+    }
+
+    Ok(summary.blame().or(planner.failure()).map(Exit::from))
 }

@@ -3,12 +3,12 @@
 use crate::error::Exit;
 use crate::render::run::batch_line;
 use crate::shell::{Shell, Tone};
-use runi_agent::StreamReport;
 use runi_engine::EngineError;
 use runi_engine::run::{RunOptions, RunOutcome, follow_watched};
 use runi_io::StorageError;
 use runi_model::ir::Pipeline;
 use runi_model::record::{FileRecord, RunRecord, RunStatus, StageRecord, StreamRecord};
+use runi_model::slice_report::StreamReport;
 use std::cell::RefCell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};

@@ -10,7 +10,6 @@ mod why;
 use crate::cli::{DataFormat, Global};
 use crate::cluster::Cluster;
 use crate::error::{CommandError, Exit};
-use crate::intervals::{Schedule, Span};
 use crate::render;
 use crate::render::text::{duration, number, plural, table};
 use crate::shell::{Shell, Tone};
@@ -18,6 +17,7 @@ use crate::workspace;
 use clap::{Args, Subcommand};
 use runi_api::json;
 use runi_api::v1::ListRunsRequest;
+use runi_engine::runner::{BackfillPlanner, IntervalSpan};
 use runi_io::run_log::{LogContents, RunLog};
 use runi_lang::workspace::DEFAULT_ENVIRONMENT;
 use runi_model::diagnostics::nearest;
@@ -245,7 +245,7 @@ fn has_gaps(records: &[RunRecord], environment: &str) -> bool {
 }
 
 /// Asks the outputs of the selected scenarios which intervals they have.
-fn spans(selectors: &[String], global: &Global) -> Result<Vec<Span>, CommandError> {
+fn spans(selectors: &[String], global: &Global) -> Result<Vec<IntervalSpan>, CommandError> {
     let (workspace, report) = workspace::check(global)?;
     if report.has_errors() {
         return Err(CommandError::problems(
@@ -256,17 +256,17 @@ fn spans(selectors: &[String], global: &Global) -> Result<Vec<Span>, CommandErro
     let pipelines = workspace.pipelines(&*workspace::engine(), selectors)?;
     let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.project.clone_from(&workspace.manifest().name);
-    Schedule::new(&pipelines, &options).spans()
+    Ok(BackfillPlanner::new(&pipelines, &options).spans()?)
 }
 
-fn print_gaps(spans: &[Span], shell: &Shell) {
-    let missing: Vec<&Span> = spans.iter().filter(|span| span.code.is_none()).collect();
+fn print_gaps(spans: &[IntervalSpan], shell: &Shell) {
+    let missing: Vec<&IntervalSpan> = spans.iter().filter(|span| span.code.is_none()).collect();
     for gaps in missing.chunk_by(|one, other| one.scenario == other.scenario) {
         let (
-            Some(Span {
+            Some(IntervalSpan {
                 scenario, first, ..
             }),
-            Some(Span { last, .. }),
+            Some(IntervalSpan { last, .. }),
         ) = (gaps.first(), gaps.last())
         else {
             continue;
@@ -279,7 +279,7 @@ fn print_gaps(spans: &[Span], shell: &Shell) {
 
 fn list_intervals(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let spans = spans(args.scenario.as_slice(), global)?;
-    let row = |span: &Span| {
+    let row = |span: &IntervalSpan| {
         let state = match (&span.code, span.is_current) {
             (None, _) => "missing",
             (Some(_), true) => "done",

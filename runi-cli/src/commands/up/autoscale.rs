@@ -1,11 +1,9 @@
 //! The options of `runi up` with which a cluster adds and removes nodes, and what `runi cluster status` says about them.
 
-use crate::error::CommandError;
 use crate::render::text::table;
 use crate::shell::Shell;
 use clap::Args;
 use runi_api::v1::{self as api, AutoscaledNode};
-use runi_cluster::AutoscalerConfig;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -42,33 +40,6 @@ pub(crate) struct AutoscaleArgs {
 fn duration(text: &str) -> Result<Duration, &'static str> {
     text.parse()
         .map(|duration: runi_model::scalar::Duration| Duration::from_millis(duration.ms))
-}
-
-impl AutoscaleArgs {
-    pub(crate) fn autoscaler(&self) -> Result<Option<AutoscalerConfig>, CommandError> {
-        let (Some(add), Some(remove), Some(max)) = (
-            self.scale_up_command.clone(),
-            self.scale_down_command.clone(),
-            self.autoscale_max,
-        ) else {
-            return Ok(None);
-        };
-        if self.autoscale_min > max {
-            return Err(CommandError::usage(format!(
-                "`--autoscale-min` ({}) is more than `--autoscale-max` ({max})",
-                self.autoscale_min
-            )));
-        }
-        Ok(Some(AutoscalerConfig {
-            add,
-            remove,
-            min: self.autoscale_min.into(),
-            max: max.into(),
-            add_after: self.scale_up_after,
-            remove_after: self.scale_down_after,
-            timeout: self.scale_timeout,
-        }))
-    }
 }
 
 pub(crate) fn print(autoscaler: &api::AutoscalerStatus, shell: &Shell) {

@@ -4,11 +4,11 @@ use super::events::Events;
 use crate::commands::run::{print_swept, reason};
 use crate::comparison;
 use crate::error::CommandError;
-use crate::intervals::{IntervalArgs, Schedule};
+use crate::intervals::print_notice;
 use crate::shell::Tone;
 use crate::workspace;
 use runi_engine::run::{Rerun, RunOptions};
-use runi_engine::runner::{Event, run_all};
+use runi_engine::runner::{BackfillPlanner, Event, IntervalRange};
 use runi_io::commit::sweep;
 use runi_lang::workspace::{DEFAULT_ENVIRONMENT, Workspace};
 use runi_model::ir::{NodeKind, Pipeline, scheme};
@@ -111,24 +111,23 @@ pub(super) fn run(
         },
         ..options.clone()
     };
-    let mut schedule = Schedule::new(pipelines, &planning);
-    let pipelines = schedule.missing(
-        &IntervalArgs {
-            start: None,
-            end: None,
-        },
+    let mut planner = BackfillPlanner::new(pipelines, &planning);
+    let pipelines = planner.plan(
+        IntervalRange::default(),
         comparison::now(),
-        events.shell,
+        &mut |pipeline, notice| print_notice(pipeline, notice, events.shell),
     )?;
+
     let mut failed = BTreeSet::new();
-    run_all(&pipelines, &options, true, &mut |event| match event {
-        Event::Started { pipeline, .. } => schedule.start(pipeline),
+    planner.run(&pipelines, &options, true, &mut |event| match event {
+        Event::Started { .. } => {}
+        Event::MarkerFailed { slug, error } => {
+            events.error(&error.into());
+            failed.insert(slug.to_owned());
+        }
         Event::Finished(outcome) => {
             events.run(outcome);
-            let noted = schedule
-                .note(&outcome.record)
-                .map_err(|error| events.error(&error.into()));
-            if outcome.record.status == RunStatus::Succeeded && noted.is_ok() {
+            if outcome.record.status == RunStatus::Succeeded {
                 failed.remove(&outcome.record.slug);
             } else {
                 failed.insert(outcome.record.slug.clone());

@@ -65,6 +65,7 @@ fn events(
             Event::Waiting { pipeline, wait } => {
                 format!("{} waits for {} ms", pipeline.slug, wait.as_millis())
             }
+            Event::MarkerFailed { slug, error } => format!("{slug}: {error}"),
             Event::NotRun(not_run) => format!("{}: {:?}", not_run.slug, not_run.reason),
         };
         on_event(&line, &options);

@@ -1,0 +1,278 @@
+//! Starts the agent of this node and keeps it connected to the servers.
+
+use crate::cli::Global;
+use crate::commands::cluster::agent::{AgentArgs, NodeArgs, StateArgs};
+use crate::commands::run::interrupt_flag;
+use crate::error::{CommandError, Exit};
+use crate::machine::runtime;
+use crate::shell::{Shell, Tone};
+use runi_agent::{Agent, DataDirectory, ServerConnector};
+use runi_api::v1::{Certificate, Resources};
+use runi_cluster::{
+    NodeIdentity, is_leaving, join_as_agent, occupy, remember_servers, store_certificate,
+};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tonic::transport::Channel;
+
+/// A directory for one herd must not lie in one that others can use.
+fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
+    let paths = data.iter().map(|data| {
+        data.path
+            .canonicalize()
+            .map_err(CommandError::io("use", &data.path))
+    });
+    let paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
+    for (inner, path) in data.iter().zip(&paths) {
+        let Some(herd) = &inner.herd else { continue };
+        let outer = data
+            .iter()
+            .zip(&paths)
+            .find(|(outer, around)| outer.herd.as_ref() != Some(herd) && path.starts_with(around));
+        if let Some((outer, _)) = outer {
+            let message = format!(
+                "`{}` is only for the herd `{herd}`, but lies in `{}`",
+                inner.path.display(),
+                outer.path.display()
+            );
+            return Err(
+                CommandError::usage(format!("{message}, which others can use"))
+                    .hint("name separate directories with `--data`"),
+            );
+        }
+    }
+    Ok(())
+}
+
+impl StateArgs {
+    pub(crate) fn name(&self) -> String {
+        let host = || std::fs::read_to_string("/etc/hostname").unwrap_or_default();
+        let name = runi_model::name::slug(self.name.clone().unwrap_or_else(host).trim());
+        if name.is_empty() {
+            "local".to_owned()
+        } else {
+            name
+        }
+    }
+
+    /// Creates the directory if it is missing.
+    pub(crate) fn directory(&self, global: &Global) -> Result<PathBuf, CommandError> {
+        let directory = match &self.state {
+            Some(directory) => std::path::absolute(global.directory().join(directory))
+                .map_err(CommandError::io("use", directory))?,
+            None => runi_state::user_directory("cluster")
+                .map_err(CommandError::io("create", "~/.local/state/runi/cluster"))?,
+        };
+        runi_state::create_private_directory(&directory)
+            .map_err(CommandError::io("create", &directory))?;
+        Ok(directory)
+    }
+}
+
+impl NodeArgs {
+    /// Resolves each `--data [HERD=]DIR` against the directory of `-C`.
+    pub(super) fn data_directories(
+        &self,
+        global: &Global,
+    ) -> Result<Vec<DataDirectory>, CommandError> {
+        let resolve = |text: &String| {
+            let (herd, path) = match text.split_once('=') {
+                Some((herd, path)) => (Some(herd.to_owned()), path),
+                None => (None, text.as_str()),
+            };
+            if path.is_empty() {
+                return Err(CommandError::usage("`--data` needs a directory"));
+            }
+
+            let path = std::path::absolute(global.directory().join(path))
+                .map_err(CommandError::io("use", path))?;
+            Ok(DataDirectory { herd, path })
+        };
+        self.data.iter().map(resolve).collect()
+    }
+
+    /// Starts the agent of this node, and says what it offers.
+    pub(crate) fn start(
+        &self,
+        identity: Arc<NodeIdentity>,
+        servers: &[String],
+        directory: &Path,
+        data: Vec<DataDirectory>,
+        shell: &Shell,
+    ) -> Result<Arc<Agent>, CommandError> {
+        for DataDirectory { herd, path } in &data {
+            if !path.is_dir() {
+                return Err(CommandError::usage(format!(
+                    "`--data`: `{}` is not a directory",
+                    path.display()
+                )));
+            }
+            let herd = herd.as_ref().map_or_else(
+                || "all herds".to_owned(),
+                |herd| format!("the herd `{herd}`"),
+            );
+            shell.status(
+                Tone::Note,
+                "Using",
+                &format!("the data in `{}` for {herd}", path.display()),
+            );
+        }
+        check_separate(&data)?;
+        if data.is_empty() {
+            shell.warn("this node has no data directory; add one with `--data DIR`");
+        }
+        let options = runi_agent::AgentOptions {
+            name: identity.name().to_owned(),
+            program: std::env::current_exe().map_err(CommandError::io("find", "runi"))?,
+            directory: directory.join("agent"),
+            data,
+            labels: self.labels.iter().cloned().collect::<BTreeMap<_, _>>(),
+            taints: self.taints.clone(),
+            capacity: capacity(),
+            engine: crate::workspace::engine,
+        };
+        let known = StoredServers {
+            identity: Mutex::new(identity),
+            directory: directory.to_owned(),
+        };
+        let agent = Agent::new(options, Box::new(known), servers)
+            .map_err(CommandError::io("write", directory))?;
+        for problem in agent.unenforced() {
+            shell.warn(problem);
+        }
+        Ok(agent)
+    }
+}
+
+/// The servers of the cluster, as the files of this node know them.
+struct StoredServers {
+    identity: Mutex<Arc<NodeIdentity>>,
+    directory: PathBuf,
+}
+
+impl StoredServers {
+    fn identity(&self) -> MutexGuard<'_, Arc<NodeIdentity>> {
+        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[tonic::async_trait]
+impl ServerConnector for StoredServers {
+    fn connect(&self, address: &str) -> Result<Channel, runi_api::ConnectError> {
+        self.identity().channel(address)
+    }
+
+    fn remember(&self, addresses: &[String]) {
+        if let Err(error) = remember_servers(&self.directory, addresses) {
+            tracing::warn!(%error, "the addresses of the cluster cannot be stored");
+        }
+    }
+
+    fn renew(&self, certificate: &Certificate) -> bool {
+        if self.identity().is_server() {
+            return false;
+        }
+        if let Err(error) = store_certificate(&self.directory, certificate) {
+            tracing::warn!(%error, "the new certificate cannot be stored");
+        }
+        let renewed = self.identity().renewed(certificate);
+        *self.identity() = Arc::new(renewed);
+        true
+    }
+}
+
+/// All cores, and three quarters of the memory.
+fn capacity() -> Resources {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total = text.lines().find_map(|line| {
+        line.strip_prefix("MemTotal:")?
+            .trim()
+            .strip_suffix(" kB")?
+            .parse::<u64>()
+            .ok()
+    });
+    // Other systems do not tell it in a file.
+    let memory = total.map_or(8 << 30, |kilobytes| kilobytes * 1024);
+    Resources {
+        cpu_milli: cores * 1000,
+        memory: memory / 4 * 3,
+        io: 0,
+    }
+}
+
+/// Servers and agents have secrets and keys in their memory.
+pub(crate) fn protect_memory() -> Result<(), CommandError> {
+    runi_agent::protect_memory().map_err(|error| {
+        CommandError::environment(format!("cannot keep secrets out of core dumps: {error}"))
+            .hint("allow the system calls `prctl` and `prlimit64` for this process")
+    })
+}
+
+/// Serves the cluster until a signal ends this process, or the node has left.
+pub(crate) async fn serve(
+    agent: Arc<Agent>,
+    directory: &Path,
+    shell: &Shell,
+) -> Result<(), CommandError> {
+    let interrupt = interrupt_flag();
+    let serving = tokio::spawn(Arc::clone(&agent).serve());
+    while !interrupt.load(Relaxed) {
+        if serving.is_finished() {
+            let refused = serving
+                .await
+                .map_err(|error| CommandError::environment(error.to_string()))?;
+            if !is_leaving(directory) {
+                return Err(CommandError::environment(refused.message()));
+            }
+            shell.status(Tone::Good, "Left", "the cluster");
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    shell.status(
+        Tone::Note,
+        "Stopping",
+        "the agent; unfinished runs will be retried",
+    );
+    serving.abort();
+    agent.stop().await;
+    Ok(())
+}
+
+pub(crate) fn run_agent(
+    args: &AgentArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    protect_memory()?;
+    let node = &args.node;
+    let directory = node.own.directory(global)?;
+    let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
+    runtime()?.block_on(async {
+        let (identity, servers) =
+            join_as_agent(&directory, &node.own.name(), node.join.as_ref()).await?;
+        let identity = Arc::new(identity);
+        let agent = node.start(
+            Arc::clone(&identity),
+            &servers,
+            &directory,
+            node.data_directories(global)?,
+            shell,
+        )?;
+        shell.status(
+            Tone::Good,
+            "Ready",
+            &format!(
+                "`{}` for the cluster at {}",
+                identity.name(),
+                servers.join(", ")
+            ),
+        );
+        serve(agent, &directory, shell).await?;
+        Ok(Exit::Ok)
+    })
+}

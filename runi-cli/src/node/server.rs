@@ -1,0 +1,220 @@
+//! Starts a cluster server with its embedded agent, and saves the bootstrap user's credentials.
+
+use super::agent::{protect_memory, serve};
+use crate::cli::Global;
+use crate::commands::up::UpArgs;
+use crate::commands::up::autoscale::AutoscaleArgs;
+use crate::error::{CommandError, Exit};
+use crate::login::Login;
+use crate::machine::runtime;
+use crate::shell::{Shell, Tone};
+use crate::{telemetry, workspace};
+use runi_agent::{Agent, DataDirectory, allow_many_files};
+use runi_cluster::{AutoscalerConfig, ClusterServer, CommitBuilder, NodeError, occupy};
+use runi_lang::workspace::WorkingCopy;
+use runi_sbom::SigningKey;
+use runi_telemetry::Telemetry;
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::Arc;
+
+impl From<NodeError> for CommandError {
+    fn from(error: NodeError) -> Self {
+        Self::environment(error.to_string()).explained_if(error.code())
+    }
+}
+
+pub(crate) fn run_server(
+    args: &UpArgs,
+    global: &Global,
+    shell: &Shell,
+) -> Result<Exit, CommandError> {
+    if args.listen.ip().is_unspecified() && args.address.is_none() {
+        return Err(
+            CommandError::usage(format!("`{}` is a wildcard address", args.listen))
+                .hint("set the address to advertise to other nodes with `--address HOST`"),
+        );
+    }
+    let autoscaler = args.autoscale.autoscaler()?;
+    let node = &args.node;
+    let directory = node.own.directory(global)?;
+    let mut data = node.data_directories(global)?;
+    if let Some(root) = WorkingCopy::find(global.directory()).filter(|_| data.is_empty()) {
+        let path = std::path::absolute(&root).map_err(CommandError::io("use", &root))?;
+        data.push(DataDirectory { herd: None, path });
+    }
+    protect_memory()?;
+    allow_many_files();
+    let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
+    let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
+    runtime()?.block_on(async {
+        let options = runi_cluster::ServerOptions {
+            directory: directory.clone(),
+            name: node.own.name(),
+            listen: args.listen,
+            address: args.address.clone(),
+            join: node.join.clone(),
+            issuer: args
+                .issuer
+                .as_ref()
+                .map(|issuer| issuer.trim_end_matches('/').to_owned()),
+            dashboard_hosts: args.dashboard_hosts.clone(),
+            max_calls: args.rate_limit,
+            autoscaler,
+            engine: workspace::engine,
+            telemetry: Arc::clone(&exports),
+        };
+        let server = ClusterServer::start(&options).await?;
+        if server.is_bootstrap_node() {
+            login(&server, shell).await;
+        }
+        if server.is_new() {
+            shell.status(
+                Tone::Note,
+                "Bootstrapped",
+                "a new cluster; to join an existing one, use `--join`",
+            );
+        }
+        shell.status(
+            Tone::Good,
+            "Ready",
+            &format!("`{}` at https://{}", server.name(), server.address()),
+        );
+        shell.status(
+            Tone::Note,
+            "Using",
+            &format!("`{}` for the state", directory.display()),
+        );
+        let agent = node.start(
+            server.identity(),
+            &server.servers(),
+            &directory,
+            data,
+            shell,
+        )?;
+        server.follow_branches(directory.join("builds"), builder(Arc::clone(&agent)));
+        if server.is_bootstrap_node() {
+            shell.help("run `runi apply` in a workspace, in another terminal");
+        }
+        tokio::select! {
+            served = serve(agent, &directory, shell) => served?,
+            () = check_login(&server, shell) => {}
+            () = report_disk(&server, shell) => {}
+            () = telemetry::report_drops(&exports, shell) => {}
+            failure = server.failure() => {
+                return Err(server_failed(failure, &directory));
+            }
+        }
+        server.stop().await;
+        telemetry::close(&exports, shell);
+        Ok(Exit::Ok)
+    })
+}
+
+/// The agent of this node isolates the builds of its server.
+fn builder(agent: Arc<Agent>) -> CommitBuilder {
+    Box::new(move |directory, arguments| {
+        let agent = Arc::clone(&agent);
+        Box::pin(async move { Ok(agent.build(&directory, arguments).await?) })
+    })
+}
+
+/// Says when the disk becomes full, and when it has room again.
+async fn report_disk(server: &ClusterServer, shell: &Shell) {
+    let mut is_full = server.is_full();
+    while is_full.wait_for(|is_full| *is_full).await.is_ok() {
+        shell.warn("the disk is full; this server rejects writes until more than 100 MB are free");
+        if is_full.wait_for(|is_full| !is_full).await.is_ok() {
+            shell.note("this server accepts writes again");
+        }
+    }
+}
+
+/// Makes sure that the user has credentials for this cluster, and a key whose signatures it accepts. The cluster works without them, so an error is
+/// only reported.
+async fn login(server: &ClusterServer, shell: &Shell) {
+    if let Err(error) = try_login(server, shell).await {
+        shell.warn(&format!(
+            "you are not logged in: {}; the next `runi up` tries again",
+            error.message
+        ));
+    }
+}
+
+async fn try_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
+    match known_login(server)? {
+        Some(login) => login.at(server.local_address()).write(),
+        None => new_login(server, shell).await,
+    }
+}
+
+/// Replaces credentials that were revoked. The cluster may have no leader yet, so nothing else waits for this. Never ends.
+async fn check_login(server: &ClusterServer, shell: &Shell) {
+    let known = known_login(server)
+        .ok()
+        .flatten()
+        .filter(|_| server.is_bootstrap_node());
+    if let Some(token) = known.as_ref().and_then(Login::lasting_token)
+        && server.rejects_token(token).await
+    {
+        match new_login(server, shell).await {
+            Ok(()) => shell.status(
+                Tone::Note,
+                "Replaced",
+                "your credentials, which were no longer valid",
+            ),
+            Err(error) => shell.warn(&format!(
+                "you are not logged in: {}; the next `runi up` tries again",
+                error.message
+            )),
+        }
+    }
+    std::future::pending().await
+}
+
+fn known_login(server: &ClusterServer) -> Result<Option<Login>, CommandError> {
+    Ok(Login::read()?.filter(|login| login.authority() == server.identity().authority()))
+}
+
+async fn new_login(server: &ClusterServer, shell: &Shell) -> Result<(), CommandError> {
+    let key = SigningKey::generate();
+    let user = std::env::var("USER").unwrap_or_else(|_| server.name().to_owned());
+    let credentials = server
+        .create_credentials(&user, key.public().to_base64())
+        .await?;
+    Login::new(credentials, &key)?.replace(shell)
+}
+
+fn server_failed(failure: impl Display, directory: &Path) -> CommandError {
+    CommandError::environment(format!("this server cannot continue: {failure}")).hint(format!(
+        "make sure that `{}` has free space, and start it again",
+        directory.display()
+    ))
+}
+
+impl AutoscaleArgs {
+    pub(crate) fn autoscaler(&self) -> Result<Option<AutoscalerConfig>, CommandError> {
+        let (Some(add), Some(remove), Some(max)) = (
+            self.scale_up_command.clone(),
+            self.scale_down_command.clone(),
+            self.autoscale_max,
+        ) else {
+            return Ok(None);
+        };
+        if self.autoscale_min > max {
+            return Err(CommandError::usage(format!(
+                "`--autoscale-min` ({}) is more than `--autoscale-max` ({max})",
+                self.autoscale_min
+            )));
+        }
+        Ok(Some(AutoscalerConfig {
+            add,
+            remove,
+            min: self.autoscale_min.into(),
+            max: max.into(),
+            add_after: self.scale_up_after,
+            remove_after: self.scale_down_after,
+            timeout: self.scale_timeout,
+        }))
+    }
+}

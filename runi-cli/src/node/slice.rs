@@ -1,0 +1,84 @@
+//! `runi slice`, which only agents start: isolates this process, and goes on as the command that the agent wants, or computes a step.
+
+use crate::shell::write_stderr;
+use crate::slice::SliceRequest;
+use runi_agent::JOB_REQUEST;
+use runi_agent::slice::{NOT_ISOLATED, Slice};
+use runi_io::secret::GivenSecret;
+use std::process::ExitCode;
+
+/// Isolates this process. Returns the command to continue with, or else the exit code.
+pub(crate) fn enter_slice() -> Result<SliceRequest, ExitCode> {
+    let mut slice = Slice::from_agent()
+        .and_then(|slice| slice.enter().map(|()| slice))
+        .map_err(|error| {
+            write_stderr(false, &format!("error: {error}"));
+            ExitCode::from(NOT_ISOLATED)
+        })?;
+
+    #[cfg(unix)]
+    if slice.is_for_a_step() {
+        return Err(step::serve());
+    }
+
+    let mut secrets = slice.take_secrets();
+    let job = secrets.remove(JOB_REQUEST);
+    Ok(SliceRequest {
+        arguments: slice.arguments.clone(),
+        secrets: secrets
+            .into_iter()
+            .map(|(reference, value)| (reference, GivenSecret::new(value)))
+            .collect(),
+        job,
+        upstream_outputs: std::mem::take(&mut slice.written),
+        #[cfg(unix)]
+        steps: slice
+            .steps
+            .iter()
+            .map(|(name, socket)| (name.clone(), step::reach(socket)))
+            .collect(),
+        #[cfg(not(unix))]
+        steps: Default::default(),
+    })
+}
+
+#[cfg(unix)]
+mod step {
+    use crate::{STACK_SIZE, machine};
+    use runi_agent::slice::{SPILLS, StepSocket};
+    use runi_engine::run::{StepSlice, serve_step};
+    use std::convert::Infallible;
+    use std::io;
+    use std::os::fd::AsFd;
+    use std::os::unix::net::{UnixListener, UnixStream};
+    use std::path::Path;
+    use std::process::ExitCode;
+    use std::sync::Arc;
+
+    pub(super) fn reach(socket: &StepSocket) -> StepSlice {
+        let path = socket.path.clone();
+        StepSlice {
+            connect: Arc::new(move || UnixStream::connect(&path)),
+            memory_limit: socket.memory.try_into().unwrap_or(usize::MAX),
+            workers: socket.cores.try_into().ok().filter(|cores| *cores > 0),
+        }
+    }
+
+    /// Answers the run until the agent ends the slice.
+    pub(super) fn serve() -> ExitCode {
+        machine::explain_panics();
+        machine::handle_signals();
+        let serve = || -> io::Result<Infallible> {
+            let listener = UnixListener::from(io::stdout().as_fd().try_clone_to_owned()?);
+            loop {
+                let (connection, _) = listener.accept()?;
+                let thread = std::thread::Builder::new()
+                    .name("step".to_owned())
+                    .stack_size(STACK_SIZE);
+                thread.spawn(move || serve_step(&connection, Path::new(SPILLS)))?;
+            }
+        };
+        let Err(error) = serve();
+        machine::refused(error)
+    }
+}
