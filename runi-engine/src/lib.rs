@@ -1,25 +1,47 @@
-//! The engine of Runi, based on Apache DataFusion: it checks the types of SQL, reads sources, checks rows and writes sinks.
+//! Executes compiled pipelines: batch runs, backfills and streams.
 //!
-//! No other crate depends on DataFusion. The modules, in the order in which a row passes them:
+//! The engine reads and writes through the connector traits of `runi-io`, and evaluates SQL with
+//! `runi-sql`. The caller supplies the connectors.
 //!
 //! ```text
-//! source      splits files into records and decodes them
-//! rules       checks every rule of a contract: one bit per rule and row
-//! steps       applies row-level steps
-//! run         drives all stages, executes `select`s and counts every row
-//! quarantine  stores rejected rows with their reasons
-//! mask, sink  masks rows, encodes them and publishes files atomically
-//! plugin      exchanges rows with the functions, steps, formats and connectors of plugins
-//! decrypt     reads an output with encrypted fields again
-//! erase       removes the rows of a person from all outputs
-//! replay      lets quarantined records go through their scenario again
-//! probe       finds existing data that a changed contract would reject
-//! record      writes the run log
-//! intervals   notes beside the outputs which days are done
-//! alerts      sends the alerts of a run
+//! source → rules → steps → mask → sink → two-phase commit
+//!            └───────┴──→ quarantine
 //! ```
 //!
-//! `run` runs one pipeline. `runner` runs several pipelines that may read each other's outputs. `run::follow` runs a stream.
+//! - [`mod@run`] executes one pipeline or stream, and accounts for every row.
+//! - [`runner`] executes many pipelines in dependency order, with retries, and plans backfills from
+//!   the completion markers in [`intervals`].
+//! - [`rules`], [`steps`], [`mask`] and [`quarantine`] implement the stages.
+//! - [`replay`], [`erase`], [`decrypt`] and [`SourceProbe`] work on existing data.
+//!
+//! ```
+//! use runi_engine::run::{RunOptions, run};
+//! use runi_lang::workspace::Workspace;
+//! use runi_sql::DataFusionEngine;
+//! use std::fs;
+//!
+//! let directory = tempfile::tempdir()?;
+//! let root = directory.path();
+//! # fs::create_dir(root.join("contracts"))?;
+//! # fs::create_dir(root.join("features"))?;
+//! # fs::write(root.join("Runi.toml"), "[workspace]\nname = \"demo\"\n")?;
+//! fs::write(root.join("in.csv"), "id\n1\n2\n")?;
+//! fs::write(root.join("contracts/row.contract"), "Contract: Row\n  id int64\n")?;
+//! fs::write(root.join("features/copy.dsl"), r#"Feature: Copy
+//!
+//! Scenario: Copy
+//!   @source(type=csv, path="in.csv", contract=Row) as rows
+//!   @sink(type=csv, path="out.csv")
+//! "#)?;
+//!
+//! let mut workspace = Workspace::open(root, None)?;
+//! workspace.check(|| DataFusionEngine::shared().clone())?;
+//! let pipelines = workspace.pipelines(&**DataFusionEngine::shared(), &[])?;
+//!
+//! let options = RunOptions::new(root, runi_connectors::file_connectors());
+//! assert_eq!(run(&pipelines[0], &options).record.rows_written(), 2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod decrypt;
 pub mod erase;

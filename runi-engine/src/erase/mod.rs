@@ -454,6 +454,23 @@ impl Erasure<'_> {
                     .to_owned(),
             );
         }
+        problems.extend(self.blind_spots(place, &found, has_rows));
+        if place.report.kind != PlaceKind::Source
+            && found.rows > 0
+            && let Ok(connector) = self.options.connectors.get(&place.location)
+            && let Some(eraser) = connector.eraser()
+            && let Some(note) = eraser.retention_note(&place.location)
+        {
+            place.report.notes.push(note.to_owned());
+        }
+
+        place.report.found = found;
+        place.report.problems.extend(problems);
+    }
+
+    /// Explains why the search may have missed rows, because it could not compare masked values.
+    fn blind_spots(&self, place: &Place<'_>, found: &Found, has_rows: bool) -> Vec<String> {
+        let mut problems = Vec::new();
         let is_comparable = |column: &places::SearchedColumn| {
             let (identifier, mut values) = (
                 self.person.identifiers.get(column.role.identifier),
@@ -498,17 +515,7 @@ impl Erasure<'_> {
                 column.name
             ));
         }
-        if place.report.kind != PlaceKind::Source
-            && found.rows > 0
-            && let Ok(connector) = self.options.connectors.get(&place.location)
-            && let Some(eraser) = connector.eraser()
-            && let Some(note) = eraser.retention_note(&place.location)
-        {
-            place.report.notes.push(note.to_owned());
-        }
-
-        place.report.found = found;
-        place.report.problems.extend(problems);
+        problems
     }
 
     /// `waits_for` is a place that was not reached, and that only the person's keys lead to.

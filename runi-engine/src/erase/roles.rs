@@ -70,14 +70,7 @@ impl<'a> Roles<'a> {
                 own.sensitivity.pii.is_some() && own.sensitivity.pii == field.sensitivity.pii
             }) {
                 if other.name != contract.name && request.with.contains(&other.name) {
-                    roles.spread(
-                        &other.name,
-                        &similar.name,
-                        &Role {
-                            identifier: SUBJECT,
-                            mentioned_by: None,
-                        },
-                    );
+                    roles.spread(&other.name, &similar.name, &own_role(SUBJECT));
                 } else {
                     mentions.push((&other.name, &similar.name, SUBJECT));
                 }
@@ -123,14 +116,7 @@ impl<'a> Roles<'a> {
             let is_own = request.with.contains(&from.name)
                 || !roles.may_be_of_others(from, reference, &contracts, &owners);
             if is_own && from.name != reference.contract {
-                roles.spread(
-                    &from.name,
-                    &reference.column,
-                    &Role {
-                        identifier,
-                        mentioned_by: None,
-                    },
-                );
+                roles.spread(&from.name, &reference.column, &own_role(identifier));
                 roles.add_keys(
                     from,
                     roles
@@ -327,5 +313,13 @@ impl<'a> Roles<'a> {
                     .extend(columns);
             }
         }
+    }
+}
+
+/// The role of a column that identifies the subject's own rows, as opposed to a mention.
+fn own_role(identifier: usize) -> Role {
+    Role {
+        identifier,
+        mentioned_by: None,
     }
 }

@@ -262,24 +262,17 @@ impl<'a> Replay<'a> {
         record: &Waiting,
         cells: &JsonRecord,
         log: &[&'r RunRecord],
-    ) -> Result<(NodeId, Option<&'r String>), String> {
+    ) -> Result<(NodeId, Option<&'r String>), UnreplayableRecord> {
         let run = log.iter().find(|run| run.run_id == record.run_id);
-        let run =
-            run.ok_or("comes from a run that is not in the log of this workspace; replay it where the scenario runs, or with `--cluster`")?;
+        let run = run.ok_or(UnreplayableRecord::UnknownRun)?;
         let source = self
             .pipeline
             .sources()
             .find(|(node, _)| node.name == record.source);
-        let (node, source) = source.ok_or_else(|| {
-            format!(
-                "comes from the source `{}`, which the scenario does not have any more",
-                record.source
-            )
-        })?;
+        let (node, source) =
+            source.ok_or_else(|| UnreplayableRecord::UnknownSource(record.source.clone()))?;
         if let Some(why) = rules::source_refusal(self.pipeline, node.id, source) {
-            return Err(format!(
-                "cannot be replayed: {why}; correct its source, and run the scenario again"
-            ));
+            return Err(UnreplayableRecord::UnsupportedSource(why));
         }
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             let is_known = |name: &String| {
@@ -288,23 +281,23 @@ impl<'a> Replay<'a> {
                     || record.record.iter().any(|(own, _)| own == name)
             };
             if let Some((name, _)) = cells.iter().find(|(name, _)| !is_known(name)) {
-                return Err(format!(
-                    "has `{name}`, which is not a field of `{}`",
-                    contract.name
-                ));
+                return Err(UnreplayableRecord::UnknownField {
+                    name: name.clone(),
+                    contract: contract.name.clone(),
+                });
             }
             if contract
                 .fields
                 .iter()
                 .all(|field| cell(cells, contract, &field.name).is_none())
             {
-                return Err(
-                    "could not be split into cells; write them into its `record`".to_owned(),
-                );
+                return Err(UnreplayableRecord::Unparsed);
             }
         }
         rules::record_refusal(self.pipeline, node.id, record, *cells != record.record, log)
-            .map_or(Ok((node.id, run.interval.as_ref())), Err)
+            .map_or(Ok((node.id, run.interval.as_ref())), |why| {
+                Err(UnreplayableRecord::Conflict(why))
+            })
     }
 
     /// Replaces each `***` by the cell of the source. Leaves out the records for which this is not possible.
@@ -419,4 +412,24 @@ impl<'a> Replay<'a> {
             ..pipeline
         }
     }
+}
+
+/// Why a quarantined record cannot be replayed. Each message continues "the record …".
+#[derive(Debug, thiserror::Error)]
+enum UnreplayableRecord {
+    #[error(
+        "comes from a run that is not in the log of this workspace; replay it where the scenario \
+         runs, or with `--cluster`"
+    )]
+    UnknownRun,
+    #[error("comes from the source `{0}`, which the scenario does not have any more")]
+    UnknownSource(String),
+    #[error("cannot be replayed: {0}; correct its source, and run the scenario again")]
+    UnsupportedSource(String),
+    #[error("has `{name}`, which is not a field of `{contract}`")]
+    UnknownField { name: String, contract: String },
+    #[error("could not be split into cells; write them into its `record`")]
+    Unparsed,
+    #[error("{0}")]
+    Conflict(String),
 }

@@ -9,6 +9,7 @@ use super::quarantine_writer::QuarantineWriter;
 use super::shown;
 use super::since::{Counts, position_name};
 use super::sink_writer::SinkWriter;
+use super::stream::StreamBatch;
 use super::tree::NodeStage;
 use super::verdict::{NodeCounts, verdicts};
 use crate::error::EngineError;
@@ -135,51 +136,11 @@ pub(crate) fn finish(
         (Err(EngineError::Interrupted), _, _) => return Err(EngineError::Interrupted),
         (_, Err(error), _) | (_, _, Err(error)) => return Err(error),
         (Err(error), _, Ok(quarantined)) => {
-            let error = shown::error(error, &context.privacy);
-            record.error = Some(RunError {
-                code: error.code().to_owned(),
-                message: error.to_string(),
-            });
-            // If a source has changed, its rows may be incomplete. A stream reads the same records again.
-            let reasons = if matches!(error, EngineError::Storage(StorageError::Changed { .. }))
-                || context.stream.is_some()
-            {
-                Vec::new()
-            } else {
-                with_rows(quarantined)
-            };
-            return match publish(
-                pipeline,
-                reasons,
-                RunStatus::Failed,
-                &unknown_batch(pipeline, context),
-                context,
-                record,
-                journal,
-            ) {
-                Err(unfinished @ EngineError::Storage(StorageError::Incomplete { .. })) => {
-                    Err(unfinished)
-                }
-                // The first error has caused the failure of the run.
-                _ => Err(error),
-            };
+            return fail(pipeline, error, quarantined, context, record, journal);
         }
         (Ok(()), Ok(staged), Ok(quarantined)) => (staged, quarantined),
     };
-    if let Some(stage) = record.stages.iter().find(|stage| !stage.adds_up()) {
-        let message = format!(
-            "{} rows came in, but {} passed, {} were quarantined, {} were filtered and {} were consumed",
-            stage.rows_in,
-            stage.passed,
-            stage.quarantined,
-            stage.filtered_rows(),
-            stage.consumed
-        );
-        return Err(EngineError::RowsLost {
-            stage: stage.name.clone(),
-            message,
-        });
-    }
+    check_row_counts(record)?;
     record.verdicts = verdicts(pipeline, &node_counts(pipeline, executor))?;
     record
         .verdicts
@@ -187,27 +148,8 @@ pub(crate) fn finish(
     let counts = move_positions(pipeline, context, executor, record)?;
     context.check()?;
     if let Some(stream) = &context.stream {
-        stream.count_once(record);
-        let (outputs, batch) = stream.decide(
-            staged.into_iter().chain(quarantined).collect(),
-            unknown_batch(pipeline, context),
-            context,
-        )?;
-        (record.batch, record.stream) = (batch.identity.clone(), Some(stream.record.clone()));
-        let published = publish(
-            pipeline,
-            outputs,
-            RunStatus::Succeeded,
-            &batch,
-            context,
-            record,
-            journal,
-        );
-        record
-            .outputs
-            .retain(|output| output.name != super::stream::POSITION);
-        record.stream.take_if(|_| published.is_err());
-        return published;
+        let outputs = staged.into_iter().chain(quarantined).collect();
+        return publish_stream_batch(pipeline, stream, outputs, context, record, journal);
     }
     let holds = !record.has_failed_checks();
     let mut batch = if record.replayed.is_empty() {
@@ -579,4 +521,88 @@ fn freshness(pipeline: &Pipeline, context: &RunContext, executor: &Executor) -> 
             })
         })
         .collect()
+}
+
+/// Records `error`, commits the quarantined rows that explain it, and returns the error.
+fn fail(
+    pipeline: &Pipeline,
+    error: EngineError,
+    quarantined: Vec<(String, Staged)>,
+    context: &RunContext,
+    record: &mut RunRecord,
+    journal: &mut Option<PublishJournal>,
+) -> Result<(), EngineError> {
+    let error = shown::error(error, &context.privacy);
+    record.error = Some(RunError {
+        code: error.code().to_owned(),
+        message: error.to_string(),
+    });
+    // If a source has changed, its rows may be incomplete. A stream reads the same records again.
+    let reasons = if matches!(error, EngineError::Storage(StorageError::Changed { .. }))
+        || context.stream.is_some()
+    {
+        Vec::new()
+    } else {
+        with_rows(quarantined)
+    };
+    match publish(
+        pipeline,
+        reasons,
+        RunStatus::Failed,
+        &unknown_batch(pipeline, context),
+        context,
+        record,
+        journal,
+    ) {
+        Err(unfinished @ EngineError::Storage(StorageError::Incomplete { .. })) => Err(unfinished),
+        // The first error has caused the failure of the run.
+        _ => Err(error),
+    }
+}
+
+/// Checks that every row that entered a stage is accounted for.
+fn check_row_counts(record: &RunRecord) -> Result<(), EngineError> {
+    if let Some(stage) = record.stages.iter().find(|stage| !stage.adds_up()) {
+        let message = format!(
+            "{} rows came in, but {} passed, {} were quarantined, {} were filtered and {} were consumed",
+            stage.rows_in,
+            stage.passed,
+            stage.quarantined,
+            stage.filtered_rows(),
+            stage.consumed
+        );
+        return Err(EngineError::RowsLost {
+            stage: stage.name.clone(),
+            message,
+        });
+    }
+    Ok(())
+}
+
+/// Commits one batch of a stream together with its checkpoint.
+fn publish_stream_batch(
+    pipeline: &Pipeline,
+    stream: &StreamBatch,
+    outputs: Vec<(String, Staged)>,
+    context: &RunContext,
+    record: &mut RunRecord,
+    journal: &mut Option<PublishJournal>,
+) -> Result<(), EngineError> {
+    stream.count_once(record);
+    let (outputs, batch) = stream.decide(outputs, unknown_batch(pipeline, context), context)?;
+    (record.batch, record.stream) = (batch.identity.clone(), Some(stream.record.clone()));
+    let published = publish(
+        pipeline,
+        outputs,
+        RunStatus::Succeeded,
+        &batch,
+        context,
+        record,
+        journal,
+    );
+    record
+        .outputs
+        .retain(|output| output.name != super::stream::POSITION);
+    record.stream.take_if(|_| published.is_err());
+    published
 }

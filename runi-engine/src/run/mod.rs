@@ -194,41 +194,7 @@ fn run_batch(
     let is_quiet = matches!(&stream, Ok(Some(stream)) if !stream.is_logged);
     let started = Instant::now();
     let clock = RunClock::now();
-    let mut record = RunRecord {
-        version: DocumentVersion,
-        run_id: options
-            .progress
-            .run_id()
-            .unwrap_or_else(uuid::Uuid::now_v7)
-            .to_string(),
-        engine: env!("CARGO_PKG_VERSION").to_owned(),
-        feature: pipeline.feature.clone(),
-        scenario: pipeline.scenario.clone(),
-        slug: pipeline.slug.clone(),
-        environment: pipeline.environment.clone(),
-        interval: pipeline.during.clone(),
-        status: RunStatus::Failed,
-        error: None,
-        started_at: runi_io::run_log::rfc3339(clock.0),
-        finished_at: String::new(),
-        duration_ms: 0,
-        stages: Vec::new(),
-        drift: Vec::new(),
-        verdicts: Vec::new(),
-        alerts: Vec::new(),
-        contracts: contracts(pipeline),
-        lineage: pipeline.lineage.clone(),
-        inputs: Vec::new(),
-        positions: BTreeMap::new(),
-        stream: None,
-        batch: None,
-        outputs: Vec::new(),
-        unwritten: Vec::new(),
-        artifact: options.artifact.clone(),
-        promoted: None,
-        replayed: options.replayed.clone(),
-        completed_at: None,
-    };
+    let mut record = new_record(pipeline, options, clock);
     let span = spans::run(&record);
     let _inside = span.enter();
     let (mut journal, examples) = (None, Arc::<Examples>::default());
@@ -277,24 +243,6 @@ fn run_batch(
     record.finished_at = runi_io::run_log::rfc3339(RunClock::now().0);
     record.duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     spans::record_outcome(&span, &record);
-    let log = RunLog::at(&options.root);
-    let (done, next) = match journal {
-        Some(_) => (
-            "the outputs of the run are published",
-            "solve this problem, and the next run adds this one to the log",
-        ),
-        None => ("the run has ended", "`runi runs` does not show it"),
-    };
-    let not_logged = |done, next| {
-        move |error| {
-            EngineError::Storage(StorageError::NotLogged {
-                done,
-                what: "the run log",
-                next,
-                error: Box::new(error),
-            })
-        }
-    };
     // Waiting is not a failure that anybody has to know.
     let is_waiting =
         options.waits && matches!(error, Some(EngineError::Storage(StorageError::Busy { .. })));
@@ -304,21 +252,11 @@ fn run_batch(
         && !is_skipped
         && !is_waiting
         && options.turn.as_ref().is_none_or(|turn| turn.is_taken());
-    let mut log_error = if is_recorded {
-        log.append(&record).err().map(not_logged(done, next))
+    let log_error = if is_recorded {
+        log_and_alert(pipeline, options, &mut record, journal.as_ref()).err()
     } else {
         None
     };
-    if is_recorded {
-        record.alerts = alerts::send_all(&pipeline.alerts, &record, &options.root);
-        if log_error.is_none() && !record.alerts.is_empty() {
-            let logged = log.append_alerts(&record.run_id, &record.alerts);
-            log_error = logged.err().map(not_logged(
-                "the run is complete and its alerts are sent",
-                "`runi runs` does not show the alerts",
-            ));
-        }
-    }
     // If the log is not complete, keep the journal. Then the next run completes the log, and sends alerts that are not logged.
     if let Some(journal) = journal.filter(|_| log_error.is_none()) {
         journal.remove();
@@ -400,29 +338,9 @@ fn attempt(
     let read = ReadOptions::default();
     let sources = build::open_sources(pipeline, &context, &read)?;
     let workers = options.workers.unwrap_or_else(|| workers_for(&sources));
-    let limits = SessionOptions {
-        target_partitions: workers,
-        batch_size: read.batch_rows,
-        memory_limit: Some(options.memory_limit),
-        spill_directory: Some(context.spool_dir.clone()),
-    };
-    let session = QuerySession::for_run(&context.evaluation, &limits)?;
+    let session = query_session(&context, options, &read, workers)?;
     record.drift = finish::drift_records(pipeline, &sources);
-    let gap = context
-        .start
-        .as_ref()
-        .and_then(|start| start.gap(pipeline))
-        .zip(
-            pipeline
-                .sources()
-                .find(|(_, source)| source.reads_only_new()),
-        );
-    record
-        .drift
-        .extend(gap.map(|(message, (node, _))| DriftRecord {
-            source: node.name.clone(),
-            message,
-        }));
+    record.drift.extend(gap_record(pipeline, &context));
     let compiled = build::build(pipeline, &context, &session, sources, workers)?;
     let writers = finish::open_sinks(pipeline, &context, &compiled)?;
     let quarantine = QuarantineWriter::start(pipeline, &context)?;
@@ -566,4 +484,115 @@ fn workers_for(sources: &BTreeMap<NodeId, OpenSource>) -> usize {
     } else {
         std::thread::available_parallelism().map_or(1, usize::from)
     }
+}
+
+/// The record of a run that has just started.
+fn new_record(pipeline: &Pipeline, options: &RunOptions, clock: RunClock) -> RunRecord {
+    RunRecord {
+        version: DocumentVersion,
+        run_id: options
+            .progress
+            .run_id()
+            .unwrap_or_else(uuid::Uuid::now_v7)
+            .to_string(),
+        engine: env!("CARGO_PKG_VERSION").to_owned(),
+        feature: pipeline.feature.clone(),
+        scenario: pipeline.scenario.clone(),
+        slug: pipeline.slug.clone(),
+        environment: pipeline.environment.clone(),
+        interval: pipeline.during.clone(),
+        status: RunStatus::Failed,
+        error: None,
+        started_at: runi_io::run_log::rfc3339(clock.0),
+        finished_at: String::new(),
+        duration_ms: 0,
+        stages: Vec::new(),
+        drift: Vec::new(),
+        verdicts: Vec::new(),
+        alerts: Vec::new(),
+        contracts: contracts(pipeline),
+        lineage: pipeline.lineage.clone(),
+        inputs: Vec::new(),
+        positions: BTreeMap::new(),
+        stream: None,
+        batch: None,
+        outputs: Vec::new(),
+        unwritten: Vec::new(),
+        artifact: options.artifact.clone(),
+        promoted: None,
+        replayed: options.replayed.clone(),
+        completed_at: None,
+    }
+}
+
+/// Appends the run to the log and sends its alerts. Alerts are sent even if logging fails.
+fn log_and_alert(
+    pipeline: &Pipeline,
+    options: &RunOptions,
+    record: &mut RunRecord,
+    journal: Option<&PublishJournal>,
+) -> Result<(), EngineError> {
+    let log = RunLog::at(&options.root);
+    let (done, next) = match journal {
+        Some(_) => (
+            "the outputs of the run are published",
+            "solve this problem, and the next run adds this one to the log",
+        ),
+        None => ("the run has ended", "`runi runs` does not show it"),
+    };
+    let not_logged = |done, next| {
+        move |error| {
+            EngineError::Storage(StorageError::NotLogged {
+                done,
+                what: "the run log",
+                next,
+                error: Box::new(error),
+            })
+        }
+    };
+
+    let appended = log.append(record);
+    record.alerts = alerts::send_all(&pipeline.alerts, record, &options.root);
+    appended.map_err(not_logged(done, next))?;
+
+    if !record.alerts.is_empty() {
+        log.append_alerts(&record.run_id, &record.alerts)
+            .map_err(not_logged(
+                "the run is complete and its alerts are sent",
+                "`runi runs` does not show the alerts",
+            ))?;
+    }
+    Ok(())
+}
+
+/// Reports rows that an incremental source skips because the user accepted a gap.
+fn gap_record(pipeline: &Pipeline, context: &RunContext) -> Option<DriftRecord> {
+    let gap = context
+        .start
+        .as_ref()
+        .and_then(|start| start.gap(pipeline))
+        .zip(
+            pipeline
+                .sources()
+                .find(|(_, source)| source.reads_only_new()),
+        );
+    gap.map(|(message, (node, _))| DriftRecord {
+        source: node.name.clone(),
+        message,
+    })
+}
+
+fn query_session(
+    context: &RunContext,
+    options: &RunOptions,
+    read: &ReadOptions,
+    workers: usize,
+) -> Result<QuerySession, EngineError> {
+    let limits = SessionOptions {
+        target_partitions: workers,
+        batch_size: read.batch_rows,
+        memory_limit: Some(options.memory_limit),
+        spill_directory: Some(context.spool_dir.clone()),
+    };
+    Ok(QuerySession::for_run(&context.evaluation, &limits)?)
 }

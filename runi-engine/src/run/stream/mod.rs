@@ -568,18 +568,7 @@ impl<'p> Open<'p> {
                 .as_ref()
                 .map(|updates| updates.state(self.watermark)),
         };
-        let is_unchanged = |name: &String| {
-            after
-                .tables
-                .get(name)
-                .is_some_and(|version| self.committed.tables.get(name) == Some(version))
-        };
-        let unchanged = pipeline
-            .nodes
-            .iter()
-            .filter(|node| is_unchanged(&node.name))
-            .map(|node| node.id)
-            .collect();
+        let unchanged = self.unchanged_tables(pipeline, &after).collect();
         let record = self.progress(pipeline, &after);
         let mut pipeline = pipeline.clone();
         let files = self
@@ -603,6 +592,25 @@ impl<'p> Open<'p> {
         );
         (batch.is_provisional, batch.replaced) = (is_provisional, replaced);
         Ok((pipeline, batch))
+    }
+
+    /// The tables whose version in `after` is the one that the last batch read.
+    fn unchanged_tables(
+        &self,
+        pipeline: &Pipeline,
+        after: &State,
+    ) -> impl Iterator<Item = runi_model::ir::NodeId> {
+        let is_unchanged = move |name: &String| {
+            after
+                .tables
+                .get(name)
+                .is_some_and(|version| self.committed.tables.get(name) == Some(version))
+        };
+        pipeline
+            .nodes
+            .iter()
+            .filter(move |node| is_unchanged(&node.name))
+            .map(|node| node.id)
     }
 }
 

@@ -175,12 +175,7 @@ impl Outputs {
                 tables.push((sink, stored(pipeline, sink, options)?));
                 continue;
             }
-            let directory = if sink.adds_files() {
-                format!("{}/{NOTES}", sink.location.path.trim_end_matches('/'))
-            } else {
-                format!("{}/streams", runi_state::DIRECTORY)
-            };
-            let location = Location::new(format!("{directory}/position-{mark}"), Format::json());
+            let location = checkpoint_location(sink, &mark);
             let written = options.connectors.written(&location);
             if written.scheme().is_some() {
                 return Err(EngineError::sink(
@@ -482,4 +477,14 @@ fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
                 ),
             )
         })
+}
+
+/// The checkpoint file of a sink that is not a table.
+fn checkpoint_location(sink: &SinkNode, mark: &str) -> Location {
+    let directory = if sink.adds_files() {
+        format!("{}/{NOTES}", sink.location.path.trim_end_matches('/'))
+    } else {
+        format!("{}/streams", runi_state::DIRECTORY)
+    };
+    Location::new(format!("{directory}/position-{mark}"), Format::json())
 }
