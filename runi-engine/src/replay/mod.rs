@@ -190,9 +190,9 @@ impl<'a> Replay<'a> {
                     .entry(group)
                     .or_default()
                     .push((record, with_path(cells, &record.file))),
-                Err(why) => done.refused.push(Refused {
+                Err(error) => done.refused.push(Refused {
                     id: record.id.clone(),
-                    why,
+                    why: error.to_string(),
                 }),
             }
         }
