@@ -56,7 +56,7 @@ pub enum EngineError {
     Cycle(Vec<String>),
 
     #[error(
-        "source `{source_name}`: {what}; put the records back, or go on without them: `runi run {slug} --accept-gaps`"
+        "source `{source_name}`: {what}; restore the records, or continue without them: `runi run {slug} --accept-gaps`"
     )]
     RecordsGone {
         slug: String,
@@ -66,7 +66,7 @@ pub enum EngineError {
     },
 
     #[error(
-        "the state of the stream cannot be kept, because {why}; delete its outputs to start anew, or go on although rows may be missing or \
+        "the state of the stream cannot be kept, because {why}; delete its outputs for a full refresh, or continue even though rows may be missing or \
          repeated: `runi run {slug} --accept-gaps`"
     )]
     StateNotKept { slug: String, why: String },

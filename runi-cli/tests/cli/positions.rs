@@ -160,7 +160,7 @@ fn upkeep_keeps_the_position_with_the_rows() {
     space
         .runi(&["run"])
         .exits(1)
-        .stderr_has(&["the position in its table cannot be read"]);
+        .stderr_has(&["the checkpoint in its table cannot be read"]);
 }
 
 #[test]
@@ -362,7 +362,7 @@ fn rows_by_column_are_not_read_again_as_files_or_dropped() {
     space
         .runi(&["run"])
         .exits(1)
-        .stderr_has(&["was read in another way"]);
+        .stderr_has(&["was read differently"]);
     space.replace("features/orders.dsl", "since=last", "since=id");
     lose_commit(&space, "two");
     std::fs::rename(space.path("in/1.csv"), space.path("in/2.csv")).unwrap();
@@ -511,7 +511,7 @@ fn the_position_of_a_column_is_not_used_for_another_table() {
     space
         .runi(&["run"])
         .exits(1)
-        .stderr_has(&["is another table"]);
+        .stderr_has(&["is a different table"]);
     space.runi(&["run", "copy", "--accept-gaps"]).exits(0);
     run(&space);
     assert_eq!(space.table("out/copy").len(), 1);

@@ -94,7 +94,7 @@ fn another_column_or_name_does_not_add_rows_again() {
         space
             .runi(&["run", "load"])
             .exits(1)
-            .stderr_has(&["was read in another way by earlier runs", "--rerun"]);
+            .stderr_has(&["was read differently by earlier runs", "--rerun"]);
         space.replace("features/orders.dsl", to, from);
     }
     assert_eq!(load(&space, FIRST), "1,10\n2,20\n");

@@ -435,7 +435,7 @@ impl Erasure<'_> {
             && place.report.kind != PlaceKind::Source
             && place.columns().next().is_some()
         {
-            problems.push("a plugin has passed its rows on; look for the person in the system that has got them".to_owned());
+            problems.push("a plugin has passed its rows on; look for the person in the system that received them".to_owned());
         }
         if seen.has_unreadable {
             problems.push("it has cells that were encrypted with another key; erase again in an environment with that key".to_owned());
@@ -493,7 +493,7 @@ impl Erasure<'_> {
                 .get(column.role.identifier)
                 .map_or("", |identifier| &identifier.name);
             problems
-                .push(format!("no row tells the person's `{key}` in the form that `{}` has; erase them by this field, too", column.name));
+                .push(format!("no row contains the person's `{key}` in the form that `{}` has; erase them by this field, too", column.name));
         }
         let has_key = place.columns().any(|column| {
             let is_key = column.role.identifier != SUBJECT && column.role.mentioned_by.is_none();

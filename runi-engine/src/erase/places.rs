@@ -204,7 +204,7 @@ fn describe_derived(
         );
     } else if !open.is_empty() {
         report.problems.push(format!(
-            "it has {}, computed or masked from personal data, but no column tells whose a row is; remove the person from the sources, and {again}",
+            "it has {}, computed or masked from personal data, but no column identifies the subject of a row; remove the person from the sources, and {again}",
             quoted_list(&open)
         ));
     } else if dataset.columns.keys().any(|name| among(derived, name)) {

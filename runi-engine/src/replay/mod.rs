@@ -422,7 +422,7 @@ enum UnreplayableRecord {
          runs, or with `--cluster`"
     )]
     UnknownRun,
-    #[error("comes from the source `{0}`, which the scenario does not have any more")]
+    #[error("comes from the source `{0}`, which the scenario no longer has")]
     UnknownSource(String),
     #[error("cannot be replayed: {0}; correct its source, and run the scenario again")]
     UnsupportedSource(String),

@@ -156,7 +156,7 @@ impl Start {
         if !accepts_gaps && tables.iter().any(|(_, position)| position.stream.is_some()) {
             return Err(EngineError::StateNotKept {
                 slug: pipeline.slug.clone(),
-                why: "the scenario is not a stream any more".to_owned(),
+                why: "the scenario is no longer a stream".to_owned(),
             });
         }
         let (mut read, mut inputs, mut searched, mut ahead) =
@@ -270,8 +270,8 @@ impl Start {
             .find(|input| self.is_other_table(pipeline, input))
         {
             let message = format!(
-                "is another table than earlier runs have read, so their position would skip its older rows; delete the tables of the scenario to \
-                 load them anew, or go on from this position: `runi run {slug} --accept-gaps`"
+                "is a different table from the one that earlier runs read, so their checkpoint would skip its older rows; delete the tables of the scenario to \
+                 reload them, or continue from this checkpoint: `runi run {slug} --accept-gaps`"
             );
             return Err(EngineError::Storage(StorageError::BadInput {
                 source_name: input.name.clone(),
@@ -519,7 +519,7 @@ pub(super) fn stored(
         return Ok(Position::default());
     };
     Position::decode(&bytes).map_err(|error| {
-        let why = format!("the position in its table cannot be read: {error}; delete the tables of the scenario to load them anew");
+        let why = format!("the checkpoint in its table cannot be read: {error}; delete the tables of the scenario for a full refresh");
         EngineError::sink(&sink.name, why)
     })
 }
@@ -561,7 +561,7 @@ fn differing(tables: &[Table<'_>]) -> EngineError {
         tables.iter().min_by_key(progress),
         tables.iter().max_by_key(progress),
     ) else {
-        return EngineError::bug("cannot find the position", "there are no tables");
+        return EngineError::bug("cannot find the checkpoint", "there are no tables");
     };
     let state = if position.id == NO_POSITION {
         "is new"
@@ -570,7 +570,7 @@ fn differing(tables: &[Table<'_>]) -> EngineError {
     };
     let why = format!(
         "its table {state}, but earlier runs have read rows for `{}` that would be left out; restore the tables to the same run, or delete them \
-         to load them anew. If no table has `mode=append`, `--rerun` reads everything without that. `--accept-gaps` goes on without these rows",
+         for a full refresh. If no table has `mode=append`, `--rerun` reads everything without that. `--accept-gaps` continues without these rows",
         ahead.name
     );
     EngineError::sink(&behind.name, why)

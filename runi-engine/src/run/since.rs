@@ -136,7 +136,7 @@ fn moved_back(position: &str, ty: &DataType, lookback: Duration) -> Result<Strin
     let number = number(position, ty).ok_or_else(|| {
         EngineError::bug(
             CONTEXT,
-            format!("the table has the invalid position `{position}`"),
+            format!("the table has the invalid checkpoint `{position}`"),
         )
     })?;
     let distance = (lookback.ms as f64 * ticks).ceil() as i64;
@@ -239,7 +239,7 @@ pub(crate) fn with_positions<'p>(
 
 fn read_in_another_way(source: &str, path: &str, since: &str) -> EngineError {
     let message = format!(
-        "was read in another way by earlier runs, without `since={since}`, so all of its rows would be added again; to start anew, remove the rows \
+        "was read differently by earlier runs, without `since={since}`, so all of its rows would be added again; for a full refresh, remove the rows \
          from the target and run with `--rerun`"
     );
     EngineError::Storage(StorageError::BadInput {

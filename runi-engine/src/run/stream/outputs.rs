@@ -343,7 +343,7 @@ impl Outputs {
 
             // If one of these steps fails, the rows are still correct, and `runi table` can do its work.
             if let Some(Err(error)) = old.map(|old| maintenance.delete_checkpoint(&target, old)) {
-                tracing::warn!(sink = sink.name, %error, "cannot delete an old position");
+                tracing::warn!(sink = sink.name, %error, "cannot delete an old checkpoint");
             }
 
             let done = if is_due {
@@ -419,7 +419,7 @@ impl Files {
             if read_position(&file.path, &file.sink)?.id != file.id {
                 return Err(EngineError::sink(
                     &file.sink,
-                    "another run has written to it since this one started; run again to go on from there",
+                    "another run has written to it since this one started; run again to continue from there",
                 ));
             }
             output.write(&row)?;
@@ -472,7 +472,7 @@ fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
             EngineError::sink(
                 sink,
                 format!(
-                    "its position `{}` is damaged; restore it, or delete the outputs to start anew",
+                    "its checkpoint `{}` is damaged; restore it, or delete the outputs for a full refresh",
                     path.display()
                 ),
             )

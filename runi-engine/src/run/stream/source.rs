@@ -254,7 +254,7 @@ impl Source {
         // An empty file may just have been created.
         for file in files.into_iter().filter(|file| file.bytes > 0) {
             if self.privacy.shown_path(&self.input.name, &file.name) != *file.name {
-                let why = "has sensitive values in its paths, which the position of a stream would show; write them into the files instead";
+                let why = "has sensitive values in its paths, which a stream's checkpoint would show; write them into the files instead";
                 return Err(self
                     .input
                     .spec()
