@@ -39,10 +39,12 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
     let start = Instant::now();
     let root = workspace::root(global)?;
     let tree: Arc<dyn FileTree> = Arc::new(WorkingCopy::new(&root));
+
     // Finding the repository takes only one core. Another one creates the engine meanwhile.
     drop(std::thread::Builder::new().spawn(workspace::engine));
     let origin = origin(&root)?;
     let layout = runi_state::create_directory(&root, "artifact")?;
+
     let inputs = BuildInputs {
         root: &root,
         tree: &*tree,
@@ -53,6 +55,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
         shell.status(Tone::Note, "Fresh", &name(&artifact));
         return Ok(artifact);
     }
+
     let contents = match ArtifactContents::of(&tree, &workspace::engine, &origin, now()) {
         Ok(contents) => contents,
         Err(ContentsError::Problems {
@@ -76,6 +79,7 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
         }
         Err(error) => return Err(error.into()),
     };
+
     for missing in &contents.missing_secrets {
         shell.warn(&format!(
             "{missing}, so only a cluster can run it there (E0609)"
@@ -85,9 +89,11 @@ pub(crate) fn current(global: &Global, shell: &Shell) -> Result<Artifact, Comman
         .missing_data
         .iter()
         .for_each(|missing| shell.warn(&format!("the artifact cannot be tested: {missing}")));
+
     contents.write(&layout)?;
     let artifact = Artifact::open(&ArtifactReference::newest(&layout))?;
     inputs.remember(contents.inputs, &artifact)?;
+
     let files = plural(contents.files as u64, "file");
     shell.status(
         Tone::Good,
@@ -167,6 +173,7 @@ pub(crate) fn comes_from_its_commit(
     {
         return Ok(false);
     }
+
     let tree: Arc<dyn FileTree> = Arc::new(repository.tree(&commit)?);
     let origin = BuildOrigin {
         commit: Some(SourceCommit {
@@ -178,6 +185,7 @@ pub(crate) fn comes_from_its_commit(
     let Ok(contents) = ArtifactContents::of(&tree, &workspace::engine, &origin, now()) else {
         return Ok(false);
     };
+
     let temporary =
         tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     contents.write(temporary.path())?;
@@ -284,6 +292,7 @@ pub(crate) fn verify_here(
     global: &Global,
 ) -> Result<Verification, CommandError> {
     let mut verification = verify(artifact, &trust(policy, global)?);
+
     if reference.selector == VersionSelector::Newest
         && let Some(last) = last_run(artifact, global.directory())?
     {
@@ -300,12 +309,14 @@ pub(crate) fn verify_here(
         } else {
             format!("; to go back, name the version: `{name}`")
         };
+
         verification.checks.push(VerificationCheck {
             name: "version",
             passed,
             detail: format!("it is {version}, and {last} ran here before{way_back}"),
         });
     }
+
     Ok(verification)
 }
 
@@ -365,10 +376,12 @@ pub(crate) fn use_plan(
     let plan = artifact
         .plan(&workspace.environment().name)?
         .unwrap_or_default();
+
     for pipeline in pipelines {
         if let Some(built) = plan.iter().find(|built| built.slug == pipeline.slug) {
             pipeline.clone_from(built);
         }
+
         // A plan has only the digests of its plugins. If the artifact has other files, the plugin cannot start.
         for plugin in pipeline.plugins_mut() {
             if let Some(installed) = workspace
@@ -381,6 +394,7 @@ pub(crate) fn use_plan(
             }
         }
     }
+
     Ok(())
 }
 

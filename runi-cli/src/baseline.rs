@@ -25,11 +25,13 @@ pub(crate) fn open(
         },
         named => named.clone(),
     };
+
     let reference = ArtifactReference {
         location: against.location.clone(),
         selector,
     };
     let before = Artifact::open(&reference)?;
+
     // Nobody can put other bytes behind a digest, so whoever names one needs no signature.
     if !matches!(reference.selector, VersionSelector::Digest(_)) {
         // The policy may have demanded other statements at that time.
@@ -49,6 +51,7 @@ pub(crate) fn open(
                 .explained(NOT_VERIFIED.id));
         }
     }
+
     if before.name() != artifact.name()
         || before
             .parsed_version()
@@ -61,6 +64,7 @@ pub(crate) fn open(
         ))
         .hint("give `--against` a lower version of the same workspace"));
     }
+
     Ok(Some(before))
 }
 

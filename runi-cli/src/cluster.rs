@@ -44,12 +44,14 @@ impl Cluster {
                     "to use another one, set `{VARIABLE}` to a file with its credentials"
                 ))
         })?;
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
         let runtime = runtime.map_err(|error| {
             CommandError::environment(format!("cannot start a thread: {error}"))
         })?;
+
         let cluster = Self {
             clients: RefCell::new(clients(&runtime, &login)?),
             runtime,
@@ -84,11 +86,13 @@ impl Cluster {
             .into_iter()
             .map(|server| server.address)
             .collect();
+
         let known = self.login().location().addresses;
         let is_known = addresses.iter().all(|address| known.contains(address));
         if is_known && addresses.len() == known.len() || addresses.is_empty() {
             return Ok(());
         }
+
         // The address that works is kept, because this node may not reach the others.
         let own = self.client()?.0;
         let others = addresses.into_iter().filter(|address| *address != own);
@@ -101,6 +105,7 @@ impl Cluster {
                 "the addresses of the cluster cannot be stored"
             );
         }
+
         self.login.replace(login);
         Ok(())
     }
@@ -153,6 +158,7 @@ impl Cluster {
     ) -> Result<T, CommandError> {
         let (mut start, mut unreachable, mut no_leader, mut is_renewed) =
             (Instant::now(), 0, None, false);
+
         loop {
             let (address, mut client) = self.client()?;
             let called = Instant::now();
@@ -165,16 +171,19 @@ impl Cluster {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
+
             if status.code() == Code::Unauthenticated && !is_renewed {
                 is_renewed = self.renew()?;
                 if is_renewed {
                     continue;
                 }
             }
+
             // A server that did not run for a while knows nothing of the new leader yet.
             if called.elapsed() > TIMEOUT {
                 start = Instant::now();
             }
+
             // The other reason is that the connection cannot be opened.
             let has_answered = status.message().contains("leader");
             unreachable = if has_answered { 0 } else { unreachable + 1 };
@@ -183,6 +192,7 @@ impl Cluster {
             if has_answered {
                 no_leader = Some((status.clone(), address.clone()));
             }
+
             // A connection may have been closed while this command did something else. The second call opens it again.
             if !is_transient || unreachable > self.clients.borrow().len() {
                 // What a server has said explains more than that another one does not answer.
@@ -191,6 +201,7 @@ impl Cluster {
                     .unwrap_or((status, address));
                 return Err(refused(&status, &address));
             }
+
             self.clients.borrow_mut().rotate_left(1);
             if has_answered {
                 std::thread::sleep(Duration::from_millis(100));
@@ -236,11 +247,13 @@ impl Cluster {
                 let id = run.id.clone();
                 let now = self
                     .call(async |client| client.get_run(GetRunRequest { id: id.clone() }).await)?;
+
                 // A run often waits for another one of the same command. Nobody needs to read this.
                 if now.state() == State::Waiting && now.reason != told && now.after.is_empty() {
                     told.clone_from(&now.reason);
                     changed(&now);
                 }
+
                 let follows = now.state() == State::Running
                     && now
                         .following
@@ -254,6 +267,7 @@ impl Cluster {
                 std::thread::sleep(Duration::from_millis(100));
             }
         }
+
         Ok(done)
     }
 
@@ -268,6 +282,7 @@ impl Cluster {
                     .await
             });
         }
+
         let workspace = workspace::open(global)
             .map(|workspace| workspace.manifest().name.clone())
             .unwrap_or_default();
@@ -275,6 +290,7 @@ impl Cluster {
         let scenarios = self
             .call(async |client| client.list_scenarios(request.clone()).await)?
             .scenarios;
+
         let is_wanted = |scenario: &&Scenario| {
             scenario.name == name
                 && global

@@ -45,6 +45,7 @@ pub(crate) fn compare(
     if let Some(environment) = &global.env {
         pair.select_environment(environment)?;
     }
+
     let today = options.today.unwrap_or_else(today);
     let mut diff = runi_diff::compare(
         &pair,
@@ -54,6 +55,7 @@ pub(crate) fn compare(
             make_engine: &workspace::engine,
         },
     )?;
+
     if let Some(environment) = &options.with_data {
         let environment = if environment.is_empty() {
             global.env.as_deref()
@@ -71,12 +73,14 @@ pub(crate) fn compare(
         let data = runi_engine::SourceProbe(workspace::connectors(&head, &root));
         runi_diff::add_evidence(&mut diff, &data, &pipelines, name, &root, denies_inference);
     }
+
     if options.live {
         let (head, pipelines) = valid_pipelines(&pair.head.tree, global.env.as_deref())?;
         let level = pair.settings().level(LiveDrift::RULE);
         let data = runi_engine::SourceProbe(workspace::connectors(&head, &root));
         runi_diff::add_live_drift(&mut diff, &data, &pipelines, &root, level);
     }
+
     let prefix = pair.repository.as_ref().map_or_else(String::new, prefix_in);
     Ok(Comparison {
         diff,
@@ -99,6 +103,7 @@ pub(crate) fn changed_scenarios(
         .filter(|name| pair.base.manifest.environments.contains_key(*name));
     let (_, base) = valid_pipelines(&pair.base.tree, environment)?;
     let (workspace, head) = valid_pipelines(&pair.head.tree, environment)?;
+
     let digests = |pipelines: &[Pipeline]| -> BTreeMap<_, _> {
         pipelines
             .iter()
@@ -111,6 +116,7 @@ pub(crate) fn changed_scenarios(
             .collect()
     };
     let (before, now) = (digests(&base), digests(&head));
+
     // A scenario with errors counts as changed, so that the errors are reported.
     let is_changed = |slug: &String| {
         now.get(slug)

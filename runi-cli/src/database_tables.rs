@@ -77,6 +77,7 @@ pub(crate) fn of_file(
         SecretOrigins::new(),
         scratch.path().to_owned(),
     );
+
     let any = Location::new(
         format!("{path}/{ANY}"),
         Format::Database {
@@ -107,6 +108,7 @@ fn contracts(
         ))
         .hint(format!("it has {}", quoted_list(&known))));
     }
+
     // The importer puts a table without a schema into `public`.
     let in_schema = |table: &TableName| TableName {
         schema: if table.schema.is_empty() {
@@ -123,6 +125,7 @@ fn contracts(
         .keys()
         .filter_map(|table| Some((table.clone(), tables.get(&in_schema(table))?.clone())))
         .collect();
+
     let text: String = definitions
         .into_iter()
         .filter(|(table, _)| names.is_empty() || names.contains(&table.to_string()))
@@ -133,6 +136,7 @@ fn contracts(
         tables,
         ..options.clone()
     };
+
     Ok((
         import(
             ImportFormat::Sql,

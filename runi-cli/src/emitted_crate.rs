@@ -31,6 +31,7 @@ pub(crate) fn write(
                 .hint("choose a new directory with `--out`"),
         );
     }
+
     let list = fs::read_to_string(directory.join(LIST)).unwrap_or_default();
     let earlier: BTreeMap<&str, &str> = list
         .lines()
@@ -42,6 +43,7 @@ pub(crate) fn write(
     {
         return Err(refused("it has files that Runi has not written".to_owned()));
     }
+
     // The directory may be part of an untrusted workspace, so neither its list nor a link may lead out of it.
     for path in earlier
         .keys()
@@ -72,6 +74,7 @@ pub(crate) fn write(
             )));
         }
     }
+
     for path in earlier
         .keys()
         .filter(|path| !files.contains_key(**path))
@@ -80,6 +83,7 @@ pub(crate) fn write(
     {
         fs::remove_file(&path).map_err(CommandError::io("remove", &path))?;
     }
+
     let list: String = files
         .iter()
         .map(|(path, text)| format!("{} {path}\n", digest(text.as_bytes())))

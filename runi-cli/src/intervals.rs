@@ -48,6 +48,7 @@ impl From<BackfillError> for CommandError {
 
 pub(crate) fn print_notice(pipeline: &Pipeline, notice: BackfillNotice, shell: &Shell) {
     let slug = &pipeline.slug;
+
     match notice {
         BackfillNotice::UnreadableMarkers { unit, error } => shell.warn(&format!(
             "cannot tell which {}s of `{slug}` other machines have processed: {error}",
@@ -97,6 +98,7 @@ pub(crate) fn offer_readers(
     if selected.len() == scenarios.len() {
         return;
     }
+
     let all = select(&scenarios, &selectors)
         .unwrap_or_default()
         .into_iter()
@@ -108,6 +110,7 @@ pub(crate) fn offer_readers(
     if readers.is_empty() {
         return;
     }
+
     // The selected intervals are done, so without `--rerun`, only their readers run.
     let (by_interval, others) = (
         selected.iter().any(|pipeline| pipeline.interval.is_some()),
@@ -129,6 +132,7 @@ pub(crate) fn offer_readers(
     if workspace.environment().name != DEFAULT_ENVIRONMENT {
         command += &format!(" --env {}", workspace.environment().name);
     }
+
     let names = quoted_list(&readers);
     shell.note(&format!(
         "{names} may have read the earlier rows; `{command}` brings them up to date"

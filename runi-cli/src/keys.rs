@@ -84,6 +84,7 @@ fn find(
     {
         return Ok((name.to_owned(), login(identity, settings)?));
     }
+
     if let Ok(pem) = std::env::var(KEY_VARIABLE) {
         let key = read(&Zeroizing::new(pem), KEY_VARIABLE)?;
         let public = key.public().to_base64();
@@ -98,6 +99,7 @@ fn find(
             .hint(format!("`runi artifact keys trust NAME {public}` adds it"))),
         };
     }
+
     let name = match name {
         Some(name) => name.to_owned(),
         None => choose(trusted, option, purpose)?,
@@ -109,6 +111,7 @@ fn find(
     if let Some(identity) = key.identity() {
         return Ok((name, login(identity, settings)?));
     }
+
     let Some(path) = own(key) else {
         return Err(unusable(format!("the private key of `{name}` is not on this machine"))
             .hint("`runi artifact keys list` shows which ones you have, and `runi artifact keys generate NAME` creates one of your own"));
@@ -148,6 +151,7 @@ fn choose(
     let is_mine = |key: &TrustedKey| {
         own(key).is_some() || key.identity().is_some() && std::env::var_os("CI").is_some()
     };
+
     let mine: Vec<(&String, &TrustedKey)> = trusted
         .iter()
         .filter(|(_, key)| is_valid(key) && is_mine(key))
@@ -157,6 +161,7 @@ fn choose(
         .filter(|(_, key)| !key.replaced)
         .map(|(name, _)| *name)
         .collect();
+
     match current.as_slice() {
         [one] => Ok((*one).clone()),
         [] => Err(unusable(format!(

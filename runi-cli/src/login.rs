@@ -108,6 +108,7 @@ impl Login {
         if self.renewal.is_none() {
             return Ok(false);
         }
+
         // A provider accepts each refresh token only once, and other commands may renew the same login.
         let path = Self::path()?.with_extension("lock");
         let lock = std::fs::File::create(&path).map_err(CommandError::io("write", &path))?;
@@ -118,6 +119,7 @@ impl Login {
             *self = renewed;
             return Ok(true);
         }
+
         let Some(Renewal {
             issuer,
             refresh_token,
@@ -131,6 +133,7 @@ impl Login {
         let Some(provider) = provider else {
             return Ok(false);
         };
+
         let confirmation = match refresh_token {
             Some(token) => {
                 let confirmation = ask_again(&provider, &token)
@@ -149,6 +152,7 @@ impl Login {
         let Some(confirmation) = confirmation else {
             return Ok(false);
         };
+
         self.accept(confirmation)?;
         self.write()?;
         Ok(true)
@@ -320,6 +324,7 @@ fn public<T>(
 ) -> Result<T, CommandError> {
     let runtime = Runtime::new()
         .map_err(|error| CommandError::environment(format!("cannot start a thread: {error}")))?;
+
     let mut last = CommandError::environment("the cluster has no address");
     for address in &location.addresses {
         let answer = runtime.block_on(async {
@@ -337,5 +342,6 @@ fn public<T>(
             }
         }
     }
+
     Err(last)
 }

@@ -51,6 +51,7 @@ fn draw(name: &str, progress: &Progress, stop: &AtomicBool) {
         if start.elapsed() < DELAY {
             continue;
         }
+
         let (done, total) = progress.bytes();
         let bar = bar.get_or_insert_with(|| {
             let bar = ProgressBar::new(total);
@@ -62,6 +63,7 @@ fn draw(name: &str, progress: &Progress, stop: &AtomicBool) {
             bar.set_prefix(name.to_owned());
             bar
         });
+
         let records = progress.records();
         let rate = records as f64 / start.elapsed().as_secs_f64();
         bar.set_length(total.max(1));
@@ -72,6 +74,7 @@ fn draw(name: &str, progress: &Progress, stop: &AtomicBool) {
             number(rate as u64)
         ));
     }
+
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }

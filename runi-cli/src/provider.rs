@@ -146,6 +146,7 @@ pub(crate) fn ask_user(
         .into_iter()
         .filter(|scope| endpoints.has_scope(scope))
         .map(|scope| Scope::new(scope.to_owned()));
+
     let answer = match endpoints
         .device_authorization_endpoint
         .clone()
@@ -162,6 +163,7 @@ pub(crate) fn ask_user(
             let device: StandardDeviceAuthorizationResponse = request
                 .request(&send)
                 .map_err(|error| failed(provider, reason(error)))?;
+
             shell.help(&format!(
                 "open {} and enter {}",
                 device.verification_uri().as_str(),
@@ -179,6 +181,7 @@ pub(crate) fn ask_user(
                 .ok_or_else(|| failed(provider, "it has no address for people"))?;
             let program = program
                 .set_auth_uri(AuthUrl::new(address).map_err(|error| failed(provider, error))?);
+
             let listener =
                 TcpListener::bind("127.0.0.1:0").map_err(|error| failed(provider, error))?;
             let own = format!(
@@ -188,6 +191,7 @@ pub(crate) fn ask_user(
                     .map_err(|error| failed(provider, error))?
             );
             let own = RedirectUrl::new(own).map_err(|error| failed(provider, error))?;
+
             let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
             let request = program
                 .authorize_url(CsrfToken::new_random)
@@ -202,6 +206,7 @@ pub(crate) fn ask_user(
                 "open {address} to log in with `{}`",
                 provider.issuer
             ));
+
             let code = wait_for_browser(&listener, state.secret(), &provider.issuer)
                 .map_err(|error| failed(provider, error))?;
             let request = program
@@ -213,6 +218,7 @@ pub(crate) fn ask_user(
                 .map_err(|error| failed(provider, reason(error)))?
         }
     };
+
     confirmed(provider, &answer)
 }
 
@@ -227,6 +233,7 @@ fn wait_for_browser(
         let mut line = String::new();
         let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
         let _ = BufReader::new((&stream).take(MAX_LINE)).read_line(&mut line);
+
         let address = line
             .split(' ')
             .nth(1)
@@ -238,6 +245,7 @@ fn wait_for_browser(
                 .find(|(key, _)| key == name)
                 .map(|(_, value)| value.into_owned())
         };
+
         // Browsers also ask for icons, and other programs could call.
         let is_expected = find("state").as_deref() == Some(state);
         let text = if is_expected {
@@ -250,6 +258,7 @@ fn wait_for_browser(
             "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
             text.len()
         );
+
         if is_expected {
             // See RFC 9207: a code of another provider must not go to this one.
             if let Some(other) = find("iss").filter(|other| other != issuer) {
@@ -305,6 +314,7 @@ pub(crate) fn of_job(
     struct Issued {
         value: String,
     }
+
     let variable = |name: &str| std::env::var(name).ok();
     let (Some(address), Some(token)) = (
         variable(JOB_ADDRESS),
@@ -312,6 +322,7 @@ pub(crate) fn of_job(
     ) else {
         return Ok(None);
     };
+
     let ask = || -> Result<String, OidcFlowError> {
         let mut address = Url::parse(&address)?;
         address
@@ -330,6 +341,7 @@ pub(crate) fn of_job(
             .map(|issued: Issued| issued.value)
             .map_err(|_| OidcFlowError::NoToken(answer.status()))
     };
+
     let id_token = ask().map_err(|error| failed(provider, error))?;
     Ok(Some(Confirmation {
         id_token,

@@ -116,6 +116,7 @@ impl<'a> Exports<'a> {
             path: own.path,
             environment: own.environment,
         });
+
         Self {
             shell,
             pipelines,
@@ -213,6 +214,7 @@ impl<'a> Exports<'a> {
         else {
             return;
         };
+
         let scenario = ScenarioLabels {
             herd: pipeline
                 .herd
@@ -235,6 +237,7 @@ impl<'a> Exports<'a> {
             attempts: Vec::new(),
             work,
         };
+
         self.telemetry.started(&run, created);
         self.open = Some(OpenRun {
             run,
@@ -252,6 +255,7 @@ impl<'a> Exports<'a> {
         else {
             return;
         };
+
         let (cause, now) = (
             record.map_or(EndCause::Error, EndCause::of),
             SystemTime::now(),
@@ -260,6 +264,7 @@ impl<'a> Exports<'a> {
         let duration = Duration::from_millis(record.map_or(0, |record| record.duration_ms));
         let started = now.checked_sub(duration).unwrap_or(now).min(*started);
         run.created = run.created.min(started);
+
         let slice = own_cpu()
             .zip(*cpu_before)
             .map(|(after, before)| SliceTelemetry {
@@ -268,6 +273,7 @@ impl<'a> Exports<'a> {
                 ..SliceTelemetry::default()
             });
         let duration = now.duration_since(started).unwrap_or_default();
+
         run.attempts.push(AttemptTelemetry {
             agent: String::new(),
             started,

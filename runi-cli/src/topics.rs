@@ -46,6 +46,7 @@ pub(crate) fn contract(
     if !Topic::is_name(topic) {
         return Err(invalid_name(topic));
     }
+
     let mut options = Options {
         name: options.name.clone().or_else(|| Some(contract_name(topic))),
         rows: Some(SAMPLE),
@@ -54,6 +55,7 @@ pub(crate) fn contract(
     let directory =
         tempfile::tempdir().map_err(CommandError::io("create", "a temporary directory"))?;
     let path = directory.path().join("topic");
+
     // One more message tells the importer that it has only seen a part.
     let (format, source, text) = match kafka.describe(connection, topic, SAMPLE as usize + 1)? {
         Described::Json(lines) if lines.is_empty() => return Ok(None),
@@ -71,6 +73,7 @@ pub(crate) fn contract(
                     options: &options,
                 },
             )?;
+
             // A later message can have the same key, and a source without an end can only check keys within a window.
             imported
                 .contracts
@@ -111,6 +114,7 @@ pub(crate) fn contract(
             (MessageFormat::Protobuf, Format::Protobuf, text)
         }
     };
+
     let mut imported = import(
         source,
         &Input {
@@ -120,6 +124,7 @@ pub(crate) fn contract(
             options: &options,
         },
     )?;
+
     // Other versions of the schema may lack a field that has a default, and any field of Protobuf. It is null in their messages.
     let fields = imported
         .contracts

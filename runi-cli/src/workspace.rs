@@ -100,6 +100,7 @@ pub(crate) fn select(
 ) -> Result<(Workspace, Runnable), CommandError> {
     let (workspace, mut report) = check(global)?;
     let selected = workspace.runnable(&*engine(), &report, selectors, keep_going)?;
+
     if !selected.is_ready() {
         report.diagnostics.clone_from(&selected.errors);
         if json {
@@ -114,6 +115,7 @@ pub(crate) fn select(
         );
         return Ok((workspace, selected));
     }
+
     // These warnings are about rows that a run would remove, so they cannot wait for the next `runi check`.
     let is_selected = |path: &str| {
         selected
@@ -132,11 +134,13 @@ pub(crate) fn select(
             shell,
         );
     }
+
     for draft in &selected.drafts {
         shell.note(&format!(
             "`{draft}` has no sources and no sinks yet, so there is nothing to run"
         ));
     }
+
     if workspace.scenarios().next().is_none() {
         // The scenarios may be in files outside of the configured directories. Show the warnings about those.
         report
@@ -253,6 +257,7 @@ pub(crate) fn data_location(
                 .hint("use a .csv, .tsv, .jsonl, .parquet or .arrow file, the directory of a Delta table, or a table of a database file: `shop.db/orders`"));
         }
     };
+
     match (location.format, key) {
         (Format::Parquet { .. }, key) => Ok(Location::new(
             location.path,
@@ -301,6 +306,7 @@ pub(crate) fn print_diagnostics(
             );
         }
     }
+
     for (path, count) in &report.hidden {
         shell.note(&format!("{path}: {count} more problems are not shown"));
     }

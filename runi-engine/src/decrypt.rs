@@ -83,6 +83,7 @@ impl<'a> Decryption<'a> {
                 message: format!("was not written under this contract: record {record} {why}"),
             })
         };
+
         if let Some(record) = decoded.malformed.first() {
             return Err(bad(&record.file, record.number, &record.error));
         }
@@ -99,6 +100,7 @@ impl<'a> Decryption<'a> {
                 &format!("has a value in `{field}` of another type"),
             ));
         }
+
         let columns = self.contract.fields.iter().zip(rows.batch.columns()).map(
             |(field, column)| match field.sensitivity.mask {
                 Some(Mask::Encrypt) => self.decrypted(&field.name, column, rows),
@@ -106,6 +108,7 @@ impl<'a> Decryption<'a> {
             },
         );
         let batch = RecordBatch::try_new(rows.batch.schema(), columns.collect::<Result<_, _>>()?);
+
         let mut lines = Vec::new();
         let mut writer = WriterBuilder::new()
             .with_explicit_nulls(true)
@@ -142,6 +145,7 @@ impl<'a> Decryption<'a> {
                     }
                 })
             });
+
         Ok(Arc::new(texts.collect::<Result<StringViewArray, _>>()?))
     }
 }

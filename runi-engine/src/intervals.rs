@@ -36,6 +36,7 @@ impl<'a> Notes<'a> {
             .sinks
             .iter()
             .filter(|sink| sink.route != Route::Invalid || !has_rows);
+
         let series = series(&options.project, pipeline);
         let place = |sink: &SinkNode| {
             let location = options.connectors.written(&sink.location);
@@ -48,6 +49,7 @@ impl<'a> Notes<'a> {
             (place, format!("{series}\0{rest}"))
         };
         let places = sinks.map(place).collect();
+
         let code = scenario_digest(pipeline)
             .trim_start_matches("blake3:")
             .chars()
@@ -80,6 +82,7 @@ impl<'a> Notes<'a> {
             if !notes.is_empty() && !self.options.rerun.is_requested() {
                 store.verify_markers(&target)?;
             }
+
             let mut found: Vec<(Interval, Done)> =
                 notes.iter().filter_map(|note| parse(note)).collect();
             found.sort();
@@ -94,6 +97,7 @@ impl<'a> Notes<'a> {
                     .for_each(|other| *done = other.max(done.clone()));
                 is_done
             });
+
             common = Some(found);
         }
         Ok(common.unwrap_or_default())

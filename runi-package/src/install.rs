@@ -106,6 +106,7 @@ impl FetchedPackage {
     pub fn install(&self, root: &Path) -> Result<(), PackageError> {
         let marker = marker(root, &self.locked.name)?;
         write(&marker, "")?;
+
         let directory = directory(root, &self.locked.name)?;
         let mut lock = read_lock(root)?;
         for path in self
@@ -121,11 +122,13 @@ impl FetchedPackage {
             std::fs::remove_file(directory.join(&path))
                 .map_err(PackageError::io("remove", directory.join(&path)))?;
         }
+
         for (path, bytes) in &self.package.files {
             let path = runi_state::path_without_links(&directory, path)
                 .map_err(PackageError::io("use", directory.join(path)))?;
             runi_state::write_file(&path, bytes).map_err(PackageError::io("write", &path))?;
         }
+
         lock.set(self.locked.clone());
         write(&root.join(lock::FILE), &lock.to_text())?;
         std::fs::remove_file(&marker).map_err(PackageError::io("remove", &marker))
@@ -184,6 +187,7 @@ fn check_successor(
             .as_ref()
             .and_then(|text| text.parse::<Version>().ok())
     };
+
     let why = if old.source != new.source {
         return Ok(());
     } else if old.workspace != new.workspace {
@@ -202,6 +206,7 @@ fn check_successor(
     } else {
         return Ok(());
     };
+
     Err(PackageError::SuspiciousUpdate {
         package: old.name.clone(),
         reason: why,

@@ -44,6 +44,7 @@ pub(crate) struct AddArgs {
 pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
     let root = workspace::root(global)?;
     let text = files::read(&root.join(FILE))?;
+
     if !is_package_name(&args.name) {
         return Err(
             CommandError::usage(format!("`{}` is not a valid package name", args.name))
@@ -61,6 +62,7 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
             ),
         );
     }
+
     let keys = [
         ("tag", &args.tag),
         ("branch", &args.branch),
@@ -81,6 +83,7 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
         })?,
         (None, artifact) => PackageSource::Artifact(artifact.clone().unwrap_or_default()),
     };
+
     let fetcher = Fetcher {
         root: &root,
         trust: packages::trust(&source, global)?,
@@ -89,6 +92,7 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
     let fetched = fetcher.fetch(&args.name, &source, UpdateMode::Latest)?;
     packages::print_warnings(&fetched, &source, shell);
     fetched.check_directory(&root, None)?;
+
     let first = [("git", &args.git), ("artifact", &args.artifact)];
     let settings: Vec<(&str, &str)> = first
         .iter()
@@ -100,6 +104,7 @@ pub(super) fn exec(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exi
         |text| with_package(text, &args.name, &settings),
         || Ok(fetched.install(&root)?),
     )?;
+
     let count = plural(fetched.files() as u64, "file");
     shell.status(
         Tone::Good,

@@ -59,6 +59,7 @@ pub(super) fn execute(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     plan::print(&plan, shell);
+
     let count = |(noun, of_herds): (&str, bool)| {
         let removed = plan
             .actions
@@ -80,6 +81,7 @@ pub(super) fn execute(
         );
         return Err(CommandError::problems(message).hint("pass `--remove` to confirm"));
     }
+
     let request = once(ApplyRequest { plan: Some(plan) });
     let has_changes = request()
         .get_ref()
@@ -90,6 +92,7 @@ pub(super) fn execute(
     if !has_changes {
         warn_of_failed(cluster, shell)?;
     }
+
     started(cluster, &applied.runs, wait, shell)
 }
 
@@ -132,6 +135,7 @@ pub(super) fn started(
         }
         return Ok(Exit::Ok);
     }
+
     let ended = cluster.wait(runs, |run| print_state(run, shell))?;
     Ok(
         if ended

@@ -37,6 +37,7 @@ pub(super) fn exec(
         Some(range) => range.clone(),
         None => newest_version_tag(global)?,
     };
+
     // Only the two versions are compared, even if contracts have to be compatible with earlier ones.
     let options = comparison::Options {
         history: Some(History::Last),
@@ -44,6 +45,7 @@ pub(super) fn exec(
     };
     let Comparison { diff, .. } =
         comparison::compare(&Request::Range(range.clone()), &options, global)?;
+
     let date = args
         .release
         .as_ref()
@@ -53,10 +55,12 @@ pub(super) fn exec(
         args.release.as_deref().unwrap_or(UNRELEASED),
         date.as_deref(),
     );
+
     let Some(file) = &args.write else {
         shell.print(&section);
         return Ok(Exit::Ok);
     };
+
     let path = workspace::root(global)?.join(file);
     files::write(
         &path,

@@ -34,6 +34,7 @@ pub(super) fn exec(args: &CheckArgs, global: &Global, shell: &Shell) -> Result<E
         &comparison::prefix(&workspace::root(global)?),
         shell,
     );
+
     let exit = workspace::exit_code(&report, args.deny_warnings);
     if args.format == DiagnosticFormat::Human {
         let files = plural(report.stats.files as u64, "file");
@@ -59,6 +60,7 @@ pub(super) fn exec(args: &CheckArgs, global: &Global, shell: &Shell) -> Result<E
             &format!("{files} in {}: {problems}{promises}", elapsed(start)),
         );
     }
+
     if args.stats {
         let stats = report.stats;
         let line = format!(
@@ -67,6 +69,7 @@ pub(super) fn exec(args: &CheckArgs, global: &Global, shell: &Shell) -> Result<E
         );
         shell.note(&line);
     }
+
     // The process ends now. To free the memory of thousands of files would only take time.
     std::mem::forget(workspace);
     Ok(exit)

@@ -92,6 +92,7 @@ fn translate(
                 .hint("remove `--interval`"),
         );
     }
+
     for pipeline in &mut pipelines {
         let Some(unit) = pipeline.interval else {
             continue;
@@ -112,6 +113,7 @@ fn translate(
         }
         *pipeline = pipeline.during(interval);
     }
+
     let (kind, gaps) = if let Some(directory) = &args.out {
         let emitted = runi_emit::rust(&pipelines);
         emitted_crate::write(&global.directory().join(directory), &emitted.files)?;
@@ -134,6 +136,7 @@ fn translate(
         shell.print_file(&script.text);
         ("script", script.gaps)
     };
+
     for gap in &gaps {
         if gap.is_refusal() {
             shell.error_text(&gap.to_string())
@@ -141,6 +144,7 @@ fn translate(
             shell.message(&gap.to_string())
         }
     }
+
     let Some(refusal) = gaps.iter().find(|gap| gap.is_refusal()) else {
         return Ok(Exit::Ok);
     };

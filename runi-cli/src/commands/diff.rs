@@ -84,6 +84,7 @@ pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Ex
         prefix,
         ..
     } = comparison::compare(&request(args), &options, global)?;
+
     match args.format {
         DiffFormat::Human => {
             shell.print(&to_text(&diff, shell.colors_stdout(), global.verbose > 0));
@@ -107,6 +108,7 @@ pub(super) fn exec(args: &DiffArgs, global: &Global, shell: &Shell) -> Result<Ex
         DiffFormat::Sarif => shell.print(&sarif(&diff, &prefix)),
         DiffFormat::Github => shell.print(&github(&diff, &prefix)),
     }
+
     if diff.is_denied() {
         return Ok(exit_of_errors(&diff.all_problems()));
     }

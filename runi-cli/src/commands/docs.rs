@@ -50,6 +50,7 @@ fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, Comm
                 .hint("try `runi docs --out site`")
         })?,
     };
+
     for (name, bytes) in runi_docs::site() {
         let path = directory.join(name);
         let write = || {
@@ -58,6 +59,7 @@ fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, Comm
         };
         write().map_err(CommandError::io("write", &path))?;
     }
+
     let start = directory.join(runi_docs::START);
     if out.is_none() && io::stdout().is_terminal() {
         // Without a desktop, the printed path is all that helps.
@@ -73,6 +75,7 @@ fn open(out: Option<&Path>, global: &Global, shell: &Shell) -> Result<Exit, Comm
             .stderr(Stdio::null())
             .spawn();
     }
+
     shell.status(
         Tone::Good,
         "Wrote",
@@ -92,6 +95,7 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
         }
         return Ok(Exit::Ok);
     }
+
     if let Some((page, _)) = words
         .split_once('#')
         .filter(|(page, _)| runi_docs::read(page).is_some())
@@ -99,6 +103,7 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
         return Err(CommandError::usage(format!("`{page}` has no such section"))
             .hint(format!("`runi docs {page}` prints the whole page")));
     }
+
     let mut found = runi_docs::search(words);
     let count = found.len();
     found.truncate(HITS);
@@ -115,10 +120,12 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
             section.address
         )
     };
+
     match format {
         DataFormat::Human => shell.print(found.iter().map(describe).collect::<String>().trim_end()),
         DataFormat::Json => shell.print_json(&found)?,
     }
+
     if count == 0 {
         shell.status(
             Tone::Warn,
@@ -127,6 +134,7 @@ fn search(words: &str, format: DataFormat, shell: &Shell) -> Result<Exit, Comman
         );
         return Ok(Exit::Problems);
     }
+
     shell.status(
         Tone::Good,
         "Found",

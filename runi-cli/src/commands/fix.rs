@@ -23,17 +23,20 @@ pub(super) fn exec(args: &FixArgs, global: &Global, shell: &Shell) -> Result<Exi
     let (workspace, report) = workspace::check(global)?;
     let root = workspace::root(global)?;
     workspace::require_readable(&report, "")?;
+
     let changes = workspace.fix(&report, !args.r#unsafe, workspace::engine)?;
     for (path, text) in &changes.files {
         let before = workspace.text(path).unwrap_or_default();
         files::change(&root, path, &before, text, args.dry_run, shell)?;
     }
+
     let word = if args.dry_run { "Would fix" } else { "Fixed" };
     let (problems, files) = (
         plural(changes.applied.len() as u64, "problem"),
         plural(changes.files.len() as u64, "file"),
     );
     shell.status(Tone::Good, word, &format!("{problems} in {files}"));
+
     for title in &changes.rejected {
         shell.status(
             Tone::Warn,
@@ -48,6 +51,7 @@ pub(super) fn exec(args: &FixArgs, global: &Global, shell: &Shell) -> Result<Exi
         );
         shell.status(Tone::Note, "Skipped", &text);
     }
+
     Ok(if args.dry_run && !changes.files.is_empty() {
         Exit::Differences
     } else {

@@ -37,11 +37,13 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
         }
         return format_stdin(args, shell);
     }
+
     let paths = if args.paths.is_empty() {
         workspace_files(global)?
     } else {
         named_files(&args.paths, global.directory())?
     };
+
     let mut changed = 0;
     for path in &paths {
         let bytes = std::fs::read(path).map_err(CommandError::io("read", path))?;
@@ -59,10 +61,12 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
             );
             continue;
         };
+
         let formatted = syntax::fmt::format(&text, kind);
         if formatted == text {
             continue;
         }
+
         changed += 1;
         if args.check {
             shell.print(&path.display().to_string());
@@ -71,6 +75,7 @@ pub(super) fn exec(args: &FmtArgs, global: &Global, shell: &Shell) -> Result<Exi
             shell.status(Tone::Good, "Formatted", &path.display().to_string());
         }
     }
+
     if args.check && changed > 0 {
         shell.status(
             Tone::Bad,

@@ -51,6 +51,7 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
         ))
         .hint("name the directory in which you run `dbt build`"));
     }
+
     let mut import = dbt::import(
         &project,
         &Options {
@@ -61,10 +62,12 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
     if target.join(".gitignore").symlink_metadata().is_ok() {
         import.files.remove(".gitignore");
     }
+
     let writes = !args.dry_run && !import.imported.is_empty();
     if writes {
         write(&import, &target)?;
     }
+
     match args.format {
         DataFormat::Json => shell.print_json(&import)?,
         DataFormat::Human => {
@@ -81,6 +84,7 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
             }
         }
     }
+
     let count = |effect| {
         import
             .findings
@@ -99,6 +103,7 @@ pub(super) fn exec(args: &DbtArgs, global: &Global, shell: &Shell) -> Result<Exi
         "Imported",
         &format!("{}; {rest}", import.summary()),
     );
+
     if writes {
         created(&args.out, import.files.len(), &["check", "run"], shell);
     }

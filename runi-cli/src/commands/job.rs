@@ -91,6 +91,7 @@ pub(super) fn start(
         quiet: global.quiet,
         ..request
     });
+
     let id = cluster
         .call(async |client| client.start_job(request()).await)?
         .id;
@@ -99,6 +100,7 @@ pub(super) fn start(
         "Started",
         &format!("the run {id}; it continues if you exit, `runi runs logs` shows its report, and `runi runs cancel` stops it"),
     );
+
     let mut told = String::new();
     loop {
         std::thread::sleep(Duration::from_millis(100));
@@ -112,6 +114,7 @@ pub(super) fn start(
         if matches!(run.state(), State::Waiting | State::Running) {
             continue;
         }
+
         if run.attempt > 1 && !run.job().is_preview() {
             shell.warn("an earlier attempt was lost; its changes remain, but are not included in the report");
         }
@@ -152,6 +155,7 @@ pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exi
         .and_then(|slice| slice.job.as_ref())
         .and_then(|bytes| StartJobRequest::decode(bytes.as_slice()).ok());
     let request = request.ok_or_else(|| CommandError::usage("only an agent can start a job"))?;
+
     let artifact = artifact::open_verified(&args.artifact, Some(&args.policy), global, shell)?;
     let files: Arc<dyn FileTree> =
         Arc::new(ArtifactTree::new(artifact.files()?, global.directory()));
@@ -171,6 +175,7 @@ pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exi
         },
         JobReport::default(),
     );
+
     let done = match (&request.erasure, &request.replay) {
         (Some(erasure), _) => erase::work(erasure, &site, &mut report),
         (None, replay) => replay::work(&replay.clone().unwrap_or_default(), &site, &mut report),
@@ -178,6 +183,7 @@ pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exi
     let has_failed = done.is_err()
         || report.outcome.is_empty()
         || report.runs.iter().any(|run| run.error.is_some());
+
     let exit = done.unwrap_or_else(|error| {
         if error.is_reported {
             return error.exit;
@@ -192,6 +198,7 @@ pub(super) fn exec(args: &JobArgs, global: &Global, shell: &Shell) -> Result<Exi
         );
         error.exit
     });
+
     (report.stdout, report.stderr) = recorder.recorded();
     shell.print_file(&serde_json::to_string(&JobReport {
         exit_code: exit as u8,

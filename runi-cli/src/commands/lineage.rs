@@ -48,6 +48,7 @@ pub(super) fn exec(
     if let Some(name) = &args.impact {
         return impact(name, &pipelines, args.format, shell);
     }
+
     if let Some(name) = &args.column {
         let sinks = pipelines
             .iter_mut()
@@ -64,6 +65,7 @@ pub(super) fn exec(
             );
         }
     }
+
     match args.format {
         LineageFormat::Human => shell.print(&lineage::to_text(&pipelines)),
         LineageFormat::Dot => shell.print(&lineage::to_dot(&pipelines)),
@@ -96,6 +98,7 @@ fn impact(
         .uses_of(None, name)
         .or_else(qualified)
         .ok_or_else(|| unknown_column(name, pipelines))?;
+
     match format {
         LineageFormat::Json => shell.print_json(&hits)?,
         LineageFormat::Human if hits.is_empty() => {

@@ -41,6 +41,7 @@ pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<E
                     .hint("ask an administrator for the login string printed by `runi cluster auth trust`")
             })?,
     };
+
     let (provider, confirmation) = match &args.id_token {
         Some(path) => (
             None,
@@ -60,8 +61,10 @@ pub(super) fn exec(args: &LoginArgs, global: &Global, shell: &Shell) -> Result<E
             (Some(provider), confirmation)
         }
     };
+
     let (login, account) = Login::with(location, provider.as_ref(), confirmation)?;
     login.replace(shell)?;
+
     let account = account.account.unwrap_or_default();
     let groups = if account.groups.is_empty() {
         String::new()
@@ -87,6 +90,7 @@ fn choose(known: Vec<Provider>, wanted: Option<&str>) -> Result<Provider, Comman
         // People cannot log in there.
         None => provider.issuer != Identity::GITHUB || is_job(),
     };
+
     let mut suitable: Vec<Provider> = known.into_iter().filter(is_suitable).collect();
     if is_job()
         && suitable
@@ -95,6 +99,7 @@ fn choose(known: Vec<Provider>, wanted: Option<&str>) -> Result<Provider, Comman
     {
         suitable.retain(|provider| provider.issuer == Identity::GITHUB);
     }
+
     match (suitable.pop(), suitable.is_empty()) {
         (Some(provider), true) => Ok(provider),
         (Some(_), false) => Err(CommandError::usage(format!("the cluster trusts several identity providers: {}", names.join(", ")))

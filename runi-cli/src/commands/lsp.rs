@@ -58,6 +58,7 @@ fn run(job: &Job, global: &Global) -> Outcome {
         ..global.clone()
     };
     let shell = Shell::recording(false);
+
     let result = match &job.task {
         Task::Preview { step } => {
             let args = ShowArgs {
@@ -72,6 +73,7 @@ fn run(job: &Job, global: &Global) -> Outcome {
         }
         Task::Test { path, lines } => test(path, lines, &global, &shell),
     };
+
     if let Err(error) = &result {
         let _ = shell.error(error);
     }
@@ -99,6 +101,7 @@ fn test(
             "no test was run, because the workspace has errors",
         ));
     }
+
     let suite = Suite {
         workspace: &workspace,
         pipelines: &selected.pipelines,
@@ -113,6 +116,7 @@ fn test(
                 .hint("the file has changed; choose the test again"),
         );
     }
+
     let results = suite.run_all(&tests, Repeat::Failures);
     results
         .iter()

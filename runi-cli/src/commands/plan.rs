@@ -79,12 +79,14 @@ pub(super) fn make(
         environment,
         keep_drift,
     };
+
     // The cluster has accepted the same artifact before, with its signatures.
     if let Some(plan) = cluster.find(shell, async |client| {
         client.make_plan(request.clone()).await
     })? {
         return Ok(plan);
     }
+
     let key = cluster.login().signing_key()?;
     let owner = KeyOwner::Key {
         public: key.public().to_base64(),
@@ -100,6 +102,7 @@ pub(super) fn make(
         trusted_root: None,
         today: crate::comparison::today(),
     };
+
     if !verify(&artifact, &trust).passed() {
         match test_and_sign(&artifact, &ArtifactSigner::Key(key), global, shell) {
             Ok(passed) => shell.status(
@@ -122,6 +125,7 @@ pub(super) fn make(
             Err(error) => return Err(error),
         }
     }
+
     let upload = UploadArtifactRequest {
         archive: artifact.pack()?.into(),
     };
@@ -133,6 +137,7 @@ pub(super) fn make(
         );
         return Err(CommandError::problems(message).hint("split the workspace into smaller ones"));
     }
+
     cluster.call(async |client| client.upload_artifact(upload.clone()).await)?;
     cluster.call_and_warn(shell, async |client| {
         client.make_plan(request.clone()).await

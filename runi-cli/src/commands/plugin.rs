@@ -81,6 +81,7 @@ impl PluginCommand {
                     .hint("use lower-case letters, digits, `-` and `_`"),
             );
         }
+
         let (root, manifest) = (
             workspace::root(global)?,
             workspace::open(global)?.manifest().clone(),
@@ -97,6 +98,7 @@ impl PluginCommand {
                 if features.is_empty() { "." } else { features }
             ),
         );
+
         let declared = manifest
             .plugins
             .contains_key(name)
@@ -109,6 +111,7 @@ impl PluginCommand {
             return Err(CommandError::usage(format!("`{taken}` already exists"))
                 .hint("choose another name"));
         }
+
         let (program, code) = language.files();
         let mut new: Vec<(String, String)> = code
             .iter()
@@ -122,6 +125,7 @@ impl PluginCommand {
             feature.clone(),
             template!("feature.dsl").replace("NAME", name),
         ));
+
         let write = |(path, text): &(String, String)| {
             files::write(
                 &runi_state::path_without_links(&root, path)
@@ -134,6 +138,7 @@ impl PluginCommand {
             |text| with_plugin(text, name),
             || new.iter().try_for_each(write),
         )?;
+
         shell.status(
             Tone::Good,
             "Created",

@@ -57,6 +57,7 @@ pub(super) fn exec(
         return Err(CommandError::usage(message)
             .hint("name the environment that gets the outputs, such as `--to prod`"));
     };
+
     let is_json = args.format == DataFormat::Json;
     let target = Global {
         env: Some(to.clone()),
@@ -71,11 +72,13 @@ pub(super) fn exec(
     if !selected.is_ready() {
         return Ok(workspace::exit_of_errors(&selected.errors));
     }
+
     let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.project.clone_from(&workspace.manifest().name);
     options.interrupt = super::run::interrupt_flag();
     sweep(&options.root, &options.connectors)?;
     let records = RunLog::at(&options.root).read()?.records;
+
     if has_other_keys(&from, &workspace, &selected.pipelines) {
         let message = format!(
             "`{}` uses different keys than `{to}`, so its outputs cannot be published there",
@@ -85,6 +88,7 @@ pub(super) fn exec(
             "run the scenarios in `{to}`: `runi run --env {to}`"
         )));
     }
+
     let pipelines = with_intervals(&selected.pipelines, &records, &place);
     let (promotions, mut refusals) = promotions(&pipelines, &records, &place);
     for promotion in &promotions {
@@ -95,9 +99,11 @@ pub(super) fn exec(
         return Err(CommandError::problems(refusals.join("; "))
             .hint("to publish only some scenarios, name them: `runi promote SCENARIO`"));
     }
+
     if !is_json && !promotions.is_empty() {
         shell.print(&list(&promotions));
     }
+
     let mut published = Vec::new();
     if args.yes {
         // If one of them cannot be published, none is.
@@ -112,6 +118,7 @@ pub(super) fn exec(
             published.push(record);
         }
     }
+
     match (promotions.is_empty(), args.yes) {
         (true, _) => shell.note(&format!(
             "`{}` has no outputs that `{to}` lacks",
@@ -191,11 +198,13 @@ fn promotions<'a>(
             .filter(is_of)
             .find(|record| record.status == RunStatus::Succeeded && !record.outputs.is_empty())
     };
+
     let graph = Graph::new(
         pipelines
             .iter()
             .map(|pipeline| (pipeline.inputs(), pipeline.outputs())),
     );
+
     let (mut found, mut refusals, mut newer) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (at, pipeline) in pipelines.iter().enumerate() {
         let Some(run) = last(pipeline, &place.environment) else {
@@ -204,6 +213,7 @@ fn promotions<'a>(
         let current = last(pipeline, &pipeline.environment);
         let scenario =
             |record: &RunRecord| record.batch.as_ref().map(|batch| batch.scenario.clone());
+
         // Newer rows of the same scenario must not be replaced by older ones.
         let has_same = |current: &RunRecord| {
             current.batch.is_some()
@@ -216,6 +226,7 @@ fn promotions<'a>(
             }
             continue;
         }
+
         if let Some(upstream) = graph
             .upstream(at)
             .iter()
@@ -228,6 +239,7 @@ fn promotions<'a>(
                 upstream.slug
             ));
         }
+
         found.push(Promotion {
             pipeline,
             run,
@@ -235,6 +247,7 @@ fn promotions<'a>(
             place,
         });
     }
+
     (found, refusals)
 }
 
@@ -246,6 +259,7 @@ fn list(promotions: &[Promotion<'_>]) -> String {
             .iter()
             .map(move |output| (promotion, output))
     });
+
     let row = |(promotion, output): (&Promotion<'_>, &runi_model::record::FileRecord)| {
         let to = promotion
             .pipeline
@@ -261,6 +275,7 @@ fn list(promotions: &[Promotion<'_>]) -> String {
             promotion.run.started_at.clone(),
         ]
     };
+
     let rows: Vec<_> = outputs.map(row).collect();
     table(
         &["scenario", "from", "to", "rows", "computed"],

@@ -53,10 +53,12 @@ pub(super) fn exec(
         .clone();
     let registry = resolve_registry(args, &manifest, &root, global)?;
     let target = registry.join(&slug(&manifest.name));
+
     let Some(version) = manifest.version else {
         return Err(CommandError::usage("the workspace has no version")
             .hint("add `version = \"0.1.0\"` under `[workspace]` in Runi.toml"));
     };
+
     let artifact = artifact::current(global, shell)?;
     // All reasons at once: who has to change the version also has to sign again.
     let trust = artifact::trust(None, global)?;
@@ -74,12 +76,14 @@ pub(super) fn exec(
             &trust,
         ),
     };
+
     let objection = match previous {
         Ok(Some(previous)) => check_changes(&previous, &artifact, version, &trust)?,
         Ok(None) => None,
         Err(error) if verification.passed() => return Err(error),
         Err(error) => Some(error),
     };
+
     if let Some(error) = &objection {
         shell.error(error);
     }
@@ -89,6 +93,7 @@ pub(super) fn exec(
     if objection.is_some() {
         return Ok(Exit::Problems);
     }
+
     let mut missing = Vec::new();
     let word = if let Some(published) = twin(&target, &artifact, version, &trust)? {
         // The commit is a part of an artifact, and may only have changed the documentation.
@@ -110,6 +115,7 @@ pub(super) fn exec(
     } else {
         "Unchanged"
     };
+
     // The artifact is published, so this is not a failure.
     if !args.dry_run
         && let Err(error) = registry.list(&artifact)
@@ -118,6 +124,7 @@ pub(super) fn exec(
             "`runi artifact search` will not find the artifact: {error}"
         ));
     }
+
     if args.format == DataFormat::Json {
         let mut result = describe(&artifact, &target);
         result["result"] = word.to_lowercase().into();
@@ -128,6 +135,7 @@ pub(super) fn exec(
     } else if !missing.is_empty() {
         print_parts(&missing, shell);
     }
+
     shell.status(
         Tone::Good,
         word,
@@ -156,6 +164,7 @@ fn twin(
         Ok(_) | Err(ArtifactError::NotFound(_)) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
+
     // It stands in for the own artifact, so it has to fulfil the same policy.
     if let Some(check) = verify(&published, trust).failed().next() {
         return Err(CommandError::problems(format!("`{reference}` is another artifact, which is not verified: {}", check.detail))
@@ -175,6 +184,7 @@ fn check_changes(
     let Some(before) = previous.parsed_version() else {
         return Ok(None);
     };
+
     let diff = compare(previous, artifact, CodeOwners::default())?;
     let required = next_version(
         before,
@@ -184,6 +194,7 @@ fn check_changes(
             .max()
             .unwrap_or_default(),
     );
+
     let message =
         format!("the version {version} is too low: the changes since {before} require {required}");
     let error = CommandError::problems(message).hint(format!(
@@ -192,6 +203,7 @@ fn check_changes(
     if version < required {
         return Ok(Some(error.explained(VERSION_TOO_LOW.id)));
     }
+
     // The signed comparison may be with an older version, which did not have what is now broken.
     let is_denied = trust.policy.require.contains(&Requirement::Changes) && diff.is_denied();
     let error = CommandError::problems(format!("a change since {before} is denied"))

@@ -65,6 +65,7 @@ pub(super) fn exec(
             .unwrap_or_default(),
     );
     let path = global.directory().join(&file);
+
     let (action, records) = match (&args.export, &args.from) {
         (Some(_), _) => (Action::Export, String::new()),
         (None, Some(_)) => (
@@ -80,12 +81,14 @@ pub(super) fn exec(
             String::new(),
         ),
     };
+
     let request = api::Replay {
         scenario: args.scenario.clone(),
         action: action.into(),
         file: file.display().to_string(),
         records,
     };
+
     if !args.place.cluster {
         return work(
             &request,
@@ -98,6 +101,7 @@ pub(super) fn exec(
             &mut JobReport::default(),
         );
     }
+
     if action == Action::Export && path.exists() {
         return Err(exists(&path));
     }
@@ -106,6 +110,7 @@ pub(super) fn exec(
         json: is_json,
         ..StartJobRequest::default()
     };
+
     let output = job::start(request, &args.place, global, shell)?;
     output
         .exported
@@ -130,6 +135,7 @@ pub(super) fn work(
                 .hint("name one scenario"),
         );
     };
+
     // Only the whole state tells which records wait, and which ones were replayed.
     if let Some(job) = site.job.filter(|job| !job.not_reached.is_empty()) {
         let refusal = CommandError::problems(format!(
@@ -141,6 +147,7 @@ pub(super) fn work(
             .iter()
             .fold(refusal, |refusal, why| refusal.hint(why.clone())));
     }
+
     let options = crate::commands::privacy::erase::options(
         &workspace,
         &pipelines,
@@ -148,6 +155,7 @@ pub(super) fn work(
         site,
     )?;
     let replay = Replay::open(pipeline, &options)?;
+
     let (slug, place) = (&pipeline.slug, site.job.map(|_| job::place(&workspace)));
     let command = place.as_ref().map_or_else(
         || format!("runi replay {slug}"),
@@ -160,6 +168,7 @@ pub(super) fn work(
         "found {} in the quarantine",
         plural(replay.waiting.len() as u64, "record")
     );
+
     let cells = match (action, refusal) {
         (Action::List, refusal) => {
             list(&shown(&replay, site)?, site.is_json, shell)?;
@@ -190,6 +199,7 @@ pub(super) fn work(
                 Some(_) => done.exported = Some(lines),
                 None => export(&lines, &site.global.directory().join(&request.file))?,
             }
+
             shell.status(
                 Tone::Good,
                 "Exported",
@@ -208,6 +218,7 @@ pub(super) fn work(
             .map(|record| (record.id.clone(), record.record.clone()))
             .collect(),
     };
+
     let before = cells.len()
         - replay
             .waiting
@@ -318,6 +329,7 @@ fn corrected(
     replay: &Replay<'_>,
 ) -> Result<HashMap<String, JsonRecord>, CommandError> {
     let object = |text: &str| json_records(text).ok()?.into_iter().next();
+
     let mut found = HashMap::new();
     for (at, line) in records
         .trim_start_matches('\u{feff}')
@@ -331,6 +343,7 @@ fn corrected(
                 at + 1
             ))
         };
+
         let entries = object(line).ok_or_else(|| {
             bad("this is not a JSON object").hint("each record needs a line of its own")
         })?;
@@ -342,6 +355,7 @@ fn corrected(
             return Err(bad("the object needs an `id` and a `record`")
                 .hint("start from a file that `--export` has written"));
         };
+
         if !replay.waiting.iter().any(|record| record.id == id) && !replay.has_replayed(&id) {
             return Err(
                 bad("the quarantine has no record with this `id`").hint("export the records again")
@@ -351,6 +365,7 @@ fn corrected(
             return Err(bad("an earlier line has the same `id`").hint("delete one of them"));
         }
     }
+
     Ok(found)
 }
 
@@ -368,6 +383,7 @@ fn report(
         shell
             .print_json(&json!({ "runs": runs, "refused": refused, "replayed_before": before }))?;
     }
+
     for record in refused.iter().take(SHOWN) {
         shell.status(
             Tone::Warn,
@@ -382,6 +398,7 @@ fn report(
             &format!("{} more; `--format json` lists all", refused.len() - SHOWN),
         );
     }
+
     if before > 0 || runs.is_empty() && refused.is_empty() {
         shell.status(
             Tone::Note,
@@ -389,6 +406,7 @@ fn report(
             &format!("{} already replayed", plural(before as u64, "record")),
         );
     }
+
     if let Some(error) = runs
         .iter()
         .find_map(|outcome| outcome.error.as_ref().or(outcome.log_error.as_ref()))

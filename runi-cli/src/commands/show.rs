@@ -61,6 +61,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     let selectors: Vec<String> = scenario.map(str::to_owned).into_iter().collect();
     let (workspace, pipelines) = workspace::select_pipelines(global, &selectors, is_json, shell)?;
     let (pipeline, at) = find(&pipelines, step, args.output)?;
+
     let interval = IntervalRange {
         start: args.start,
         end: args.start,
@@ -79,6 +80,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
             "the interval is {interval}; `--start` chooses another one"
         ));
     }
+
     let reader = args
         .output
         .then(|| output_reader(&workspace, pipeline, at, step))
@@ -87,16 +89,19 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
     let Some(node) = pipeline.nodes.get(at) else {
         return Ok(Exit::Usage);
     };
+
     let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.secrets = workspace::secrets(&workspace, std::iter::empty());
     let limit = (!args.all).then_some(args.limit as usize);
     // After a signal, the temporary file with the rows has to be removed.
     options.interrupt = interrupt_flag();
     exit_when_overdue(Arc::clone(&options.interrupt));
+
     if args.format == RowFormat::Arrow {
         view::write_arrow(pipeline, node, limit, &options, shell.binary_stdout()?)?;
         return Ok(Exit::Ok);
     }
+
     // Far fewer rows than this are already too large for text.
     let rows = view::rows(pipeline, node, limit.unwrap_or(u32::MAX as usize), &options).map_err(
         |error| match &error {
@@ -109,6 +114,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
         shell.print(&rows.to_json());
         return Ok(Exit::Ok);
     }
+
     let header: Vec<&str> = rows.columns.iter().map(String::as_str).collect();
     // A line break would end the row.
     let text = |cell: &Option<String>| {
@@ -127,6 +133,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
         .iter()
         .map(|row| row.iter().map(text).collect())
         .collect();
+
     shell.print(&data_table(&header, &is_number, &cells));
     if Some(rows.rows.len()) == limit {
         shell.note(&format!(
@@ -150,6 +157,7 @@ fn find<'p>(
             pipeline.nodes.iter().map(|node| &*node.name).collect()
         }
     };
+
     let found: Vec<_> = pipelines
         .iter()
         .filter_map(|pipeline| {
@@ -159,6 +167,7 @@ fn find<'p>(
             ))
         })
         .collect();
+
     match found.as_slice() {
         [found] => Ok(*found),
         [] => {

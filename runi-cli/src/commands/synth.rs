@@ -180,11 +180,13 @@ fn is_part_of(out: &Path, source: &Path) -> bool {
     let Some(matcher) = rest.and_then(|rest| glob::matcher(&rest.to_string_lossy())) else {
         return target.starts_with(resolved(source));
     };
+
     let base = resolved(&fixed);
     let matches = |path: &Path| {
         path.strip_prefix(&base)
             .is_ok_and(|path| matcher.is_match(path))
     };
+
     // A file that matches can be a link to `out`.
     let mut open = if target.exists() {
         vec![base.clone()]
@@ -200,6 +202,7 @@ fn is_part_of(out: &Path, source: &Path) -> bool {
             }
         }
     }
+
     matches(&target)
 }
 
@@ -236,6 +239,7 @@ fn write(
     let (file, staged) = staged
         .map_err(CommandError::io("create", out))?
         .into_parts();
+
     let spec = SinkSpec {
         name: &args.contract,
         location,
@@ -255,6 +259,7 @@ fn write(
         interrupt: Arc::default(),
         claims: Claims::default(),
     };
+
     let mut writer = FormatWriter::new(&spec, out, file)?;
     let last = violations.map(|violations| &violations.rows);
     generator
@@ -265,6 +270,7 @@ fn write(
         .map_err(failed)?;
     last.map_or(Ok(()), |rows| writer.write(rows))
         .and_then(|()| writer.finish())?;
+
     staged
         .persist(out)
         .map_err(|error| CommandError::io("write", out)(error.error))
@@ -281,6 +287,7 @@ fn print_summary(
         "Wrote",
         &format!("{} to {}", plural(args.rows, "row"), args.out),
     );
+
     for (target, rows) in generator.targets() {
         shell.note(&format!(
             "the rows join `{target}` with `--seed {}` and at least {}",
@@ -294,6 +301,7 @@ fn print_summary(
         );
         shell.warn(&text);
     }
+
     if let Some(Violations {
         expected,
         unbroken,

@@ -136,11 +136,13 @@ fn open(path: &str, global: &Global) -> Result<ExistingTable, CommandError> {
     } else {
         global.directory().join(path)
     };
+
     // An environment must not change the tables of another one.
     let table = match workspace::own_place(&workspace::open(global)?) {
         Some(place) => own_table(&place, &given, &root),
         None => given,
     };
+
     let is_address = scheme(&table.to_string_lossy()).is_some();
     if !is_address && !table.join("_delta_log").is_dir() {
         return Err(CommandError::usage(format!(
@@ -152,6 +154,7 @@ fn open(path: &str, global: &Global) -> Result<ExistingTable, CommandError> {
         ))
         .hint("name the directory that a sink with `type=delta` has as its `path`"));
     }
+
     Ok(ExistingTable::open(
         &root,
         &table,
@@ -204,6 +207,7 @@ fn list(versions: &[TableVersion]) -> String {
             version.run_id.clone().unwrap_or_default(),
         ]
     };
+
     let rows: Vec<_> = versions.iter().map(row).collect();
     table(
         &[
@@ -232,16 +236,19 @@ fn change(
     } else {
         table.preview(task)?
     };
+
     if args.format == DataFormat::Json {
         shell.print_json(&change)?;
         return Ok(Exit::Ok);
     }
+
     let is_empty = change.is_empty();
     match describe(&args.table, task, &change) {
         (_, text) if is_empty => shell.note(&text),
         ([_, done], text) if args.yes => shell.status(Tone::Good, done, &text),
         ([planned, _], text) => shell.status(Tone::Note, planned, &text),
     }
+
     if let Some(first) = change.undone_runs.first() {
         let runs = plural(change.undone_runs.len() as u64, "run");
         shell.warn(&format!(
@@ -265,12 +272,14 @@ fn describe(path: &str, task: Task<'_>, change: &TableChange) -> ([&'static str;
         plural(change.files_added, "file"),
     );
     let is_empty = change.is_empty();
+
     let words = match task {
         Task::Compact => ["Would combine", "Combined"],
         Task::Widen(_) => ["Would widen", "Widened"],
         Task::Vacuum(_) => ["Would delete", "Deleted"],
         Task::Restore(_) => ["Would restore", "Restored"],
     };
+
     let text = match task {
         Task::Compact if is_empty => {
             format!("`{path}` has no small files to combine, and no deleted rows")

@@ -26,6 +26,7 @@ fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
             .map_err(CommandError::io("use", &data.path))
     });
     let paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
+
     for (inner, path) in data.iter().zip(&paths) {
         let Some(herd) = &inner.herd else { continue };
         let outer = data
@@ -44,6 +45,7 @@ fn check_separate(data: &[DataDirectory]) -> Result<(), CommandError> {
             );
         }
     }
+
     Ok(())
 }
 
@@ -120,10 +122,12 @@ impl NodeArgs {
                 &format!("the data in `{}` for {herd}", path.display()),
             );
         }
+
         check_separate(&data)?;
         if data.is_empty() {
             shell.warn("this node has no data directory; add one with `--data DIR`");
         }
+
         let options = runi_agent::AgentOptions {
             name: identity.name().to_owned(),
             program: std::env::current_exe().map_err(CommandError::io("find", "runi"))?,
@@ -138,6 +142,7 @@ impl NodeArgs {
             identity: Mutex::new(identity),
             directory: directory.to_owned(),
         };
+
         let agent = Agent::new(options, Box::new(known), servers)
             .map_err(CommandError::io("write", directory))?;
         for problem in agent.unenforced() {
@@ -220,6 +225,7 @@ pub(crate) async fn serve(
 ) -> Result<(), CommandError> {
     let interrupt = interrupt_flag();
     let serving = tokio::spawn(Arc::clone(&agent).serve());
+
     while !interrupt.load(Relaxed) {
         if serving.is_finished() {
             let refused = serving
@@ -233,6 +239,7 @@ pub(crate) async fn serve(
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     shell.status(
         Tone::Note,
         "Stopping",
@@ -252,6 +259,7 @@ pub(crate) fn run_agent(
     let node = &args.node;
     let directory = node.own.directory(global)?;
     let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
+
     runtime()?.block_on(async {
         let (identity, servers) =
             join_as_agent(&directory, &node.own.name(), node.join.as_ref()).await?;
@@ -263,6 +271,7 @@ pub(crate) fn run_agent(
             node.data_directories(global)?,
             shell,
         )?;
+
         shell.status(
             Tone::Good,
             "Ready",

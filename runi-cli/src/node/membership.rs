@@ -65,6 +65,7 @@ pub(crate) fn restore(
         &directory,
         &args.node.name(),
     )?;
+
     shell.status(
         Tone::Good,
         "Restored",

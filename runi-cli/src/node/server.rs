@@ -35,6 +35,7 @@ pub(crate) fn run_server(
                 .hint("set the address to advertise to other nodes with `--address HOST`"),
         );
     }
+
     let autoscaler = args.autoscale.autoscaler()?;
     let node = &args.node;
     let directory = node.own.directory(global)?;
@@ -43,10 +44,12 @@ pub(crate) fn run_server(
         let path = std::path::absolute(&root).map_err(CommandError::io("use", &root))?;
         data.push(DataDirectory { herd: None, path });
     }
+
     protect_memory()?;
     allow_many_files();
     let _occupied = occupy(&directory).map_err(CommandError::io("use", &directory))?;
     let exports = Arc::new(Telemetry::new(telemetry::settings(shell)));
+
     runtime()?.block_on(async {
         let options = runi_cluster::ServerOptions {
             directory: directory.clone(),
@@ -64,6 +67,7 @@ pub(crate) fn run_server(
             engine: workspace::engine,
             telemetry: Arc::clone(&exports),
         };
+
         let server = ClusterServer::start(&options).await?;
         if server.is_bootstrap_node() {
             login(&server, shell).await;
@@ -75,6 +79,7 @@ pub(crate) fn run_server(
                 "a new cluster; to join an existing one, use `--join`",
             );
         }
+
         shell.status(
             Tone::Good,
             "Ready",
@@ -85,6 +90,7 @@ pub(crate) fn run_server(
             "Using",
             &format!("`{}` for the state", directory.display()),
         );
+
         let agent = node.start(
             server.identity(),
             &server.servers(),
@@ -96,6 +102,7 @@ pub(crate) fn run_server(
         if server.is_bootstrap_node() {
             shell.help("run `runi apply` in a workspace, in another terminal");
         }
+
         tokio::select! {
             served = serve(agent, &directory, shell) => served?,
             () = check_login(&server, shell) => {}
@@ -105,6 +112,7 @@ pub(crate) fn run_server(
                 return Err(server_failed(failure, &directory));
             }
         }
+
         server.stop().await;
         telemetry::close(&exports, shell);
         Ok(Exit::Ok)

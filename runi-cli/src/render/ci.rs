@@ -36,6 +36,7 @@ pub(crate) fn summary(
             tests.len() - failed
         );
     }
+
     match diff {
         Ok(diff) => {
             let counts = DecisionCounts::new(diff);
@@ -56,6 +57,7 @@ pub(crate) fn summary(
             let _ = write!(out, "diff: failed, {}", error.message);
         }
     }
+
     out
 }
 
@@ -78,6 +80,7 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
             )
         })
         .collect();
+
     if !errors.is_empty() {
         failures.push(Failure {
             headline: format!("check failed: {}", plural(errors.len() as u64, "error")),
@@ -85,6 +88,7 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
             items: errors,
         });
     }
+
     let failed: Vec<&TestResult> = tests.iter().filter(|test| !test.is_ok()).collect();
     let (mut details, mut items) = (String::new(), Vec::new());
     for test in &failed {
@@ -103,6 +107,7 @@ pub(crate) fn failures(report: &Report, tests: &[TestResult]) -> Vec<Failure> {
             ));
         }
     }
+
     if !failed.is_empty() {
         failures.push(Failure {
             headline: format!("{} failed", plural(failed.len() as u64, "test")),

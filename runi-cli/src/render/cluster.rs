@@ -70,6 +70,7 @@ fn progress(following: &Following) -> String {
         }
         None => "starts to follow".to_owned(),
     };
+
     if following.failures > 0 {
         let error = following.last_error.lines().next().unwrap_or_default();
         text = format!(
@@ -114,6 +115,7 @@ pub(crate) fn scenarios(scenarios: &[Scenario]) -> String {
             reason,
         ]
     };
+
     let rows: Vec<Vec<String>> = scenarios.iter().map(row).collect();
     table(
         &[
@@ -174,6 +176,7 @@ pub(crate) fn schedules(schedules: &[Schedule]) -> String {
             why,
         ]
     };
+
     let rows: Vec<Vec<String>> = schedules.iter().map(row).collect();
     table(
         &[
@@ -222,6 +225,7 @@ pub(crate) fn datasets(datasets: &[Dataset]) -> String {
             .chain(last.unwrap_or_else(|| ["-"; 3].map(str::to_owned)))
             .collect()
     };
+
     let rows: Vec<Vec<String>> = datasets.iter().map(row).collect();
     table(
         &[
@@ -248,6 +252,7 @@ pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
             column.mask.clone(),
         ]
     });
+
     let versions = details.versions.iter().map(|one| {
         vec![
             one.contract.clone(),
@@ -256,6 +261,7 @@ pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
             one.by.clone(),
         ]
     });
+
     let notes = details.annotations.iter().map(|one| {
         vec![
             one.name.clone(),
@@ -264,6 +270,7 @@ pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
             one.changed_by.clone(),
         ]
     });
+
     let runs = runs.iter().map(|run| {
         let failed: Vec<&str> = run
             .checks
@@ -287,6 +294,7 @@ pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
             failed.join("; "),
         ]
     });
+
     let parts: [(&[&str], Vec<Vec<String>>); 4] = [
         (&["column", "type", "mask"], columns.collect()),
         (
@@ -306,6 +314,7 @@ pub(crate) fn dataset(details: &DatasetDetails, runs: &[RunSummary]) -> String {
             runs.collect(),
         ),
     ];
+
     let tables = parts
         .iter()
         .filter(|(_, rows)| !rows.is_empty())
@@ -361,6 +370,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
             ),
         }
     };
+
     let overrides = plan
         .overrides
         .iter()
@@ -372,6 +382,7 @@ pub(crate) fn plan(plan: &Plan) -> String {
             plural(demand.required.into(), "approval")
         )
     };
+
     plan.actions
         .iter()
         .map(line)
@@ -399,6 +410,7 @@ pub(crate) fn usage(usage: &Usage) -> Option<String> {
             .filter(|time| *time > 0)
             .map(|time| format!("throttled for {}", duration(time))),
     );
+
     Some(format!(
         "attempt {} took {}: {}",
         usage.attempt,

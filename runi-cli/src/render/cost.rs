@@ -25,6 +25,7 @@ pub(crate) fn to_text(report: &CostReport, by: Level) -> String {
             .total_cmp(&a.cost)
             .then(b.cpu_seconds.total_cmp(&a.cpu_seconds))
     });
+
     let mut total = CostLine {
         herd: "total".to_owned(),
         ..CostLine::default()
@@ -36,6 +37,7 @@ pub(crate) fn to_text(report: &CostReport, by: Level) -> String {
         total.bytes_written = total.bytes_written.saturating_add(line.bytes_written);
         total.cost += line.cost;
     }
+
     let has_prices = !report.currency.is_empty();
     let row = |line: &CostLine| {
         let own = [
@@ -58,12 +60,14 @@ pub(crate) fn to_text(report: &CostReport, by: Level) -> String {
             .chain(has_prices.then(|| money(line.cost)))
             .collect()
     };
+
     let rows: Vec<Vec<String>> = lines
         .iter()
         .copied()
         .chain((lines.len() > 1).then_some(&total))
         .map(row)
         .collect();
+
     let header = ["herd", "workspace", "env", "scenario", "dataset"]
         .into_iter()
         .take(names);
@@ -104,6 +108,7 @@ fn charges(line: &CostLine, prices: &Prices) -> [Charge; 4] {
         priced: (size as f64 / 1e9, "GB"),
         price,
     };
+
     [
         timed(
             "cpu",
@@ -155,6 +160,7 @@ fn focus_row(
         decimal(charge.priced.0 * charge.price),
         decimal(charge.price),
     );
+
     let tags = [
         ("herd", &line.herd),
         ("domain", &line.domain),
@@ -173,6 +179,7 @@ fn focus_row(
             "Scenario",
         ),
     };
+
     let columns: [(&[&'static str], &str); 28] = [
         (
             &["BilledCost", "ContractedCost", "EffectiveCost", "ListCost"],
@@ -245,6 +252,7 @@ fn focus_row(
         ),
         (&["x_Dataset"], &line.dataset),
     ];
+
     columns
         .iter()
         .flat_map(|(names, value)| names.iter().map(move |name| (*name, (*value).to_owned())))
@@ -260,6 +268,7 @@ pub(crate) fn to_focus(report: &CostReport) -> String {
             cell
         }
     };
+
     let (nothing, free) = (CostLine::default(), Prices::default());
     let [any, ..] = charges(&nothing, &free);
     let mut text = focus_row(report, &nothing, &free, &any)
@@ -268,6 +277,7 @@ pub(crate) fn to_focus(report: &CostReport) -> String {
         .collect::<Vec<_>>()
         .join(",")
         + "\n";
+
     for line in &report.lines {
         let prices = report
             .prices

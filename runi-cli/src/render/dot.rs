@@ -8,6 +8,7 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
     let mut out = String::from(
         "digraph runi {\n  rankdir=LR;\n  node [fontname=\"sans-serif\", fontsize=11];\n",
     );
+
     for (index, graph) in graphs.iter().enumerate() {
         let _ = writeln!(
             out,
@@ -29,6 +30,7 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
             );
         }
         out.push_str("  }\n");
+
         for edge in &graph.edges {
             let label = if edge.label.is_empty() {
                 String::new()
@@ -43,6 +45,7 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
             );
         }
     }
+
     out.push_str("}\n");
     out
 }

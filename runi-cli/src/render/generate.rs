@@ -90,6 +90,7 @@ pub(crate) fn print_outcomes(outcomes: &[Outcome], written: bool, shell: &Shell)
                         &format!("parts that {source} does not contain: {}", kept.join("; ")),
                     );
                 }
+
                 if !removed.is_empty() {
                     shell.status(
                         Tone::Warn,

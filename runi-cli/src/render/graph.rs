@@ -43,6 +43,7 @@ impl Graph {
             vertices: Vec::new(),
             edges: Vec::new(),
         };
+
         for node in &pipeline.nodes {
             let mut label = vec![node.name.clone()];
             let shape = match &node.kind {
@@ -84,6 +85,7 @@ impl Graph {
                 shape,
             });
         }
+
         for sink in &pipeline.sinks {
             let vertex = id(&format!("sink:{}", sink.name));
             let mut label = vec![
@@ -101,6 +103,7 @@ impl Graph {
                 Route::Otherwise => (Shape::Data, "otherwise".to_owned()),
                 Route::Invalid => (Shape::Quarantine, "invalid".to_owned()),
             };
+
             if sink.route == Route::Invalid {
                 let sources = pipeline
                     .nodes
@@ -124,6 +127,7 @@ impl Graph {
                 shape,
             });
         }
+
         graph
     }
 }

@@ -21,6 +21,7 @@ pub(crate) fn to_text(pipelines: &[Pipeline]) -> String {
                 .map(|column| column.column.chars().count())
                 .max()
                 .unwrap_or(0);
+
             for column in &sink.columns {
                 let mask = column
                     .mask
@@ -35,6 +36,7 @@ pub(crate) fn to_text(pipelines: &[Pipeline]) -> String {
             }
         }
     }
+
     out
 }
 
@@ -63,6 +65,7 @@ pub(crate) fn impact(hits: &[Hit]) -> String {
             format!("{}:{}", hit.path, hit.line),
         ]
     };
+
     let mut rows: Vec<Vec<String>> = hits.iter().map(row).collect();
     rows.dedup();
     table(&["scenario", "stage", "use", "where"], &[], &rows)

@@ -14,6 +14,7 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
             ids.insert(&vertex.id, id);
         }
     }
+
     for (index, graph) in graphs.iter().enumerate() {
         let _ = writeln!(out, "  subgraph s{index} [\"{}\"]", escape(&graph.title));
         for vertex in &graph.vertices {
@@ -33,6 +34,7 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
             let _ = writeln!(out, "    {id}{open}{label}{close}");
         }
         out.push_str("  end\n");
+
         for edge in &graph.edges {
             let (Some(from), Some(to)) = (ids.get(edge.from.as_str()), ids.get(edge.to.as_str()))
             else {
@@ -46,6 +48,7 @@ pub(crate) fn render(graphs: &[Graph]) -> String {
             let _ = writeln!(out, "  {from} {arrow} {to}");
         }
     }
+
     out
 }
 

@@ -16,11 +16,13 @@ pub(crate) fn render(pipeline: &Pipeline) -> String {
     } else {
         format!(" [{}]", module.join(", "))
     };
+
     let _ = writeln!(
         out,
         "scenario {} ({}:{}){module}",
         pipeline.scenario, pipeline.origin.path, pipeline.origin.line
     );
+
     for node in &pipeline.nodes {
         match &node.kind {
             NodeKind::Source(source) => {
@@ -77,6 +79,7 @@ pub(crate) fn render(pipeline: &Pipeline) -> String {
         }
         let _ = writeln!(out, "    → {}", columns(&node.schema));
     }
+
     for check in &pipeline.checks {
         write_condition(
             &mut out,
@@ -85,6 +88,7 @@ pub(crate) fn render(pipeline: &Pipeline) -> String {
             &check.condition.sql,
         );
     }
+
     write_sinks(&mut out, pipeline);
     out
 }
@@ -155,6 +159,7 @@ fn write_sinks(out: &mut String, pipeline: &Pipeline) {
         } else {
             pipeline.node_name(sink.input)
         };
+
         let _ = writeln!(
             out,
             "  sink {}: {} ← {from}{route}",

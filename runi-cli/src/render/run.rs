@@ -30,6 +30,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         .map(|interval| format!(" for {interval}"))
         .collect::<String>();
     let took = duration(record.duration_ms);
+
     let _ = writeln!(
         out,
         "\x1b[1m{}\x1b[0m{interval} {status} in {took}  (run {})",
@@ -42,9 +43,11 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
             plural(record.replayed.len() as u64, "record")
         );
     }
+
     out.push_str(&notes(record));
     out.push_str(&stages(record));
     out.push_str(&violated_rules(record));
+
     for verdict in &record.verdicts {
         let mark = match (verdict.holds, verdict.kind.as_str()) {
             (true, _) => "\x1b[32mok\x1b[0m  ",
@@ -57,6 +60,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
             verdict.kind, verdict.title, verdict.observed
         );
     }
+
     for output in &record.outputs {
         let guarantee = if matches!(
             runi_model::ir::scheme(&output.path),
@@ -74,6 +78,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
             bytes(output.bytes)
         );
     }
+
     for output in record
         .unwritten
         .iter()
@@ -93,9 +98,11 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
         };
         let _ = writeln!(out, "  nothing new for {}{why}", output.path);
     }
+
     if let Some(stream) = &record.stream {
         let _ = writeln!(out, "  stream: {}", backlog(stream));
     }
+
     let has_sinks = record
         .stages
         .iter()
@@ -103,6 +110,7 @@ pub(crate) fn to_text(record: &RunRecord) -> String {
     if record.status == RunStatus::Failed && record.error.is_none() && has_sinks {
         out.push_str("  no output was published, because a threshold or an assertion failed; earlier outputs are unchanged\n");
     }
+
     for alert in &record.alerts {
         let _ = match &alert.error {
             None => writeln!(out, "  alert on {} sent to {}", alert.on, alert.target),
@@ -178,6 +186,7 @@ fn stages(record: &RunRecord) -> String {
     if record.stages.is_empty() {
         return String::new();
     }
+
     let row = |stage: &StageRecord| {
         let balanced = match (stage.adds_up(), stage.kind) {
             (true, StageKind::Query) => "consumed",
@@ -195,6 +204,7 @@ fn stages(record: &RunRecord) -> String {
             balanced.to_owned(),
         ]
     };
+
     let rows: Vec<Vec<String>> = record.stages.iter().map(row).collect();
     let header = [
         "stage",
@@ -221,6 +231,7 @@ fn violated_rules(record: &RunRecord) -> String {
     if violated.is_empty() {
         return String::new();
     }
+
     violated.sort_by_key(|(_, rule)| Reverse(rule.rows));
     let row = |(stage, rule): &(&StageRecord, &RuleCount)| {
         vec![
@@ -230,6 +241,7 @@ fn violated_rules(record: &RunRecord) -> String {
             rule.title.clone(),
         ]
     };
+
     let rows: Vec<Vec<String>> = violated.iter().map(row).collect();
     format!(
         "  violated rules:\n{}",

@@ -168,6 +168,7 @@ impl<'a> Datasets<'a> {
             .filter(|(_, dataset)| is_read(dataset))
             .map(|(at, _)| at)
             .collect();
+
         if read.is_empty() {
             read.push(self.all.len());
             self.all.push(Dataset {
@@ -177,6 +178,7 @@ impl<'a> Datasets<'a> {
                 columns: BTreeMap::new(),
             });
         }
+
         for at in &read {
             let (Some(dataset), Some(binding)) = (self.all.get_mut(*at), &source.contract) else {
                 continue;
@@ -214,6 +216,7 @@ impl<'a> Datasets<'a> {
             )
         };
         let columns: Vec<_> = sink.columns.iter().map(column).collect();
+
         let location = sink.location.of_all_intervals();
         let is_same = |dataset: &Dataset<'_>| {
             dataset.sink.is_some() && trim_path(&dataset.location.path) == trim_path(&location.path)
@@ -230,6 +233,7 @@ impl<'a> Datasets<'a> {
         let Some(dataset) = self.all.get_mut(at) else {
             return;
         };
+
         dataset
             .contracts
             .extend(sink.contract.iter().map(|binding| &binding.contract));
@@ -253,6 +257,7 @@ fn masked(
     let Some(mask) = &column.mask else {
         return Some(form);
     };
+
     match mask {
         _ if form.encrypted.is_some() => return None,
         Mask::Hash | Mask::Tokenise => {

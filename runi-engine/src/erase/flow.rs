@@ -109,6 +109,7 @@ pub(super) fn trace<'a>(
         };
         traced.push(flows);
     }
+
     traced
 }
 
@@ -166,6 +167,7 @@ fn of_rows(step: &RowsNode, mut schema: Schema, mut flows: Flows) -> Flows {
             .columns
             .retain(|column| flows.contains_key(&column.name));
     }
+
     flows
 }
 
@@ -181,6 +183,7 @@ fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows
     let typed = DataFusionEngine::shared()
         .query(&query.sql, &schemas.collect::<Vec<_>>(), &query.bindings)
         .ok();
+
     let words = words(&query.sql);
     let count = |wanted: &str| {
         words
@@ -191,6 +194,7 @@ fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows
     let is_joined = views.len() > 1
         || count("join") + count("with") > 0
         || views.keys().any(|view| count(view) > 1);
+
     let datasets = |flows: &Flows| {
         flows
             .values()
@@ -205,6 +209,7 @@ fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows
         .collect();
     let is_union = count("union") > 0 && count("join") == 0;
     let is_self_joined = !is_union && reads.iter().collect::<BTreeSet<_>>().len() < reads.len();
+
     let flow = |name: &str| {
         let column = typed
             .iter()
@@ -233,6 +238,7 @@ fn of_query(node: &Node, query: &QueryNode, pipeline: &Pipeline, traced: &[Flows
         }
         (name.to_owned(), flow)
     };
+
     node.schema.names().map(flow).collect()
 }
 

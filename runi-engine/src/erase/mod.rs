@@ -94,11 +94,13 @@ pub fn erase(
     } else {
         sweep_cluster_states(pipelines, options)?
     };
+
     let datasets = Datasets::of(pipelines);
     let (contract, field) = subject(&datasets.contracts(), request)?;
     let text = canonical_text(&field.ty, &request.value)
         .ok_or_else(|| EraseError::WrongType(field.ty.to_string()))?;
     let roles = Roles::new(datasets, contract, field, request);
+
     let known = HashSet::from([Known {
         identifier: SUBJECT,
         keyed: Vec::new(),
@@ -115,11 +117,13 @@ pub fn erase(
         options,
         person,
     };
+
     let mut places = places(&roles, &options.project);
     let searches = erasure.search(&places)?;
     if !request.is_one_person {
         erasure.check_one_person(&places, &searches)?;
     }
+
     let has_rows = searches.iter().flatten().any(|(found, _)| found.own() > 0);
     let mut order: Vec<_> = places.iter_mut().zip(searches).collect();
     let depth = |place: &Place<'_>| {
@@ -131,6 +135,7 @@ pub fn erase(
             .min()
     };
     order.sort_by_key(|(place, _)| (place.identifiers().len() > 1, Reverse(depth(place))));
+
     let mut waits_for: Option<String> = None;
     for (place, search) in order {
         let done = search.and_then(|(found, seen)| {
@@ -154,6 +159,7 @@ pub fn erase(
             }
         }
     }
+
     let is_empty = |place: &Place<'_>| {
         place.report.found == Found::default() && place.report.problems.is_empty()
     };
@@ -167,6 +173,7 @@ pub fn erase(
         .enumerate()
         .skip(1)
         .filter(|(at, _)| erasure.person.values(*at).next().is_some());
+
     Ok(Report {
         id: uuid::Uuid::now_v7().to_string(),
         started_at,
@@ -227,6 +234,7 @@ fn subject<'a>(
         .with
         .iter()
         .try_for_each(|name| find(name, "`--with`").map(drop))?;
+
     let contract = find(&request.contract, "the subject")?;
     let field = contract
         .field(&request.field)
@@ -242,6 +250,7 @@ fn subject<'a>(
                 .map(|field| field.name.clone())
                 .collect(),
         })?;
+
     let reference = contract
         .references
         .iter()
@@ -258,6 +267,7 @@ fn subject<'a>(
 fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
     let goldens = pipelines.iter().flat_map(|pipeline| &pipeline.goldens);
     let goldens: Vec<String> = goldens.flat_map(|golden| golden.files()).cloned().collect();
+
     let sinks = pipelines
         .iter()
         .flat_map(|pipeline| &pipeline.sinks)
@@ -267,10 +277,12 @@ fn not_searched(pipelines: &[Pipeline], places: &[Place<'_>]) -> Vec<String> {
         .filter(|path| places.iter().all(|place| place.report.path != *path))
         .collect();
     let some = |paths: &[String]| quoted_list(paths.get(..3).unwrap_or(paths));
+
     let is_hashed = places
         .iter()
         .flat_map(Place::columns)
         .any(|column| !column.form.keyed.is_empty());
+
     let all = [
         (!unrelated.is_empty()).then(|| format!("outputs to which no lineage and no `@references` leads, such as {}", some(&unrelated))),
         Some("quarantined records in which all cells that could name the person are `***`".to_owned()),
@@ -328,6 +340,7 @@ impl Erasure<'_> {
                 if known == 0 && !is_table || known_then.replace(known) == Some(known) {
                     continue;
                 }
+
                 *search = self.sift(place, &|store, sieve| store.search(sieve));
                 match search {
                     Ok((_, seen)) => self.person.known.extend(seen.learned.drain()),
@@ -337,6 +350,7 @@ impl Erasure<'_> {
                 is_done = false;
             }
         }
+
         Ok(searches.into_iter().map(|(_, search)| search).collect())
     }
 
@@ -363,6 +377,7 @@ impl Erasure<'_> {
         let Some(subject) = self.person.identifiers.get(SUBJECT) else {
             return Ok(());
         };
+
         // One address can have many orders, but one name can be that of many people.
         for (at, key) in self
             .person
@@ -382,6 +397,7 @@ impl Erasure<'_> {
                 )));
             }
         }
+
         let stranger = places
             .iter()
             .zip(searches)
@@ -482,6 +498,7 @@ impl Erasure<'_> {
                 Some(_) => values.any(|known| column.form.keyed.starts_with(&known.keyed)),
             }
         };
+
         if let Some(column) = place
             .columns()
             .next()
@@ -495,6 +512,7 @@ impl Erasure<'_> {
             problems
                 .push(format!("no row contains the person's `{key}` in the form that `{}` has; erase them by this field, too", column.name));
         }
+
         let has_key = place.columns().any(|column| {
             let is_key = column.role.identifier != SUBJECT && column.role.mentioned_by.is_none();
             is_key
@@ -515,6 +533,7 @@ impl Erasure<'_> {
                 column.name
             ));
         }
+
         problems
     }
 
@@ -526,6 +545,7 @@ impl Erasure<'_> {
         if place.report.kind == PlaceKind::Source || place.location.only_appends() || !may_have {
             return Ok(());
         }
+
         if let Some(other) =
             waits_for.filter(|_| place.identifiers().len() > 1 && place.report.found.own() > 0)
         {
@@ -538,6 +558,7 @@ impl Erasure<'_> {
         if self.request.is_preview {
             return Ok(());
         }
+
         let own = readers(self.pipelines, place);
         let readers = [own.clone(), readers(&self.request.other_readers, place)].concat();
         let check = || {
@@ -548,6 +569,7 @@ impl Erasure<'_> {
             .pipelines
             .first()
             .map_or("", |pipeline| &pipeline.environment);
+
         let tracked = if place.report.found.rows > 0 {
             readers.as_slice()
         } else {

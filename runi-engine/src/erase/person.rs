@@ -52,6 +52,7 @@ impl Person<'_> {
             .values(column.role.identifier)
             .map(|known| &known.keyed)
             .collect();
+
         for done in masks {
             let Some(rest) = column.form.keyed.strip_prefix(done.as_slice()) else {
                 continue;
@@ -64,6 +65,7 @@ impl Person<'_> {
                     vec![text.to_owned()]
                 }
             };
+
             let known = self
                 .values(column.role.identifier)
                 .filter(|known| known.keyed == *done);
@@ -74,6 +76,7 @@ impl Person<'_> {
                         .map(move |text| (known, text))
                 })
                 .unzip();
+
             // Rows that are older than a mask have the value without it.
             for keyed in std::iter::once(None).chain(rest.iter().map(Some)) {
                 values = keyed.map_or_else(
@@ -118,6 +121,7 @@ fn hashed(
         Some(keyed.mask.clone()),
         keyed.category.clone(),
     );
+
     let values: ArrayRef = Arc::new(StringViewArray::from_iter_values(texts));
     let batch = RecordBatch::try_from_iter([(&name, values)])
         .map_err(EngineError::engine("cannot mask a value"))?;
@@ -133,6 +137,7 @@ fn hashed(
         &batch.schema(),
         &keys,
     )?;
+
     let masked = plan.apply(&batch)?;
     (0..texts.len())
         .map(|row| Ok(canonical::text(masked.column(0), row)?.unwrap_or_default()))

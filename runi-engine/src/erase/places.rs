@@ -72,6 +72,7 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
             .map(|(id, _)| id)
             .filter(|(at, _)| own.contains(at))
     };
+
     let is_sensitive = |(at, name): &ColumnId| {
         let mut fields = datasets
             .all
@@ -87,6 +88,7 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
             .collect(),
     );
     let derived = datasets.downstream(of_person().collect());
+
     // A column that is computed now may have addresses in its older rows. Other values, such as numbers, could be there by chance.
     let is_email = roles
         .identifiers
@@ -106,6 +108,7 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
             .map(|(id, _)| id)
             .collect(),
     );
+
     let mut found = Vec::new();
     for (at, dataset) in datasets.all.iter().enumerate() {
         let columns = dataset
@@ -116,6 +119,7 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
         layout
             .explained
             .retain(|name| !computed.contains(&(at, name.clone())));
+
         let kind = if dataset.sink.is_some() {
             PlaceKind::Output
         } else {
@@ -127,6 +131,7 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
             .iter()
             .any(|column| column.role.mentioned_by.is_none());
         describe_derived(&mut report, (at, dataset), has_owners, &telling, &derived);
+
         if !layout.columns.is_empty() || !report.problems.is_empty() || !report.notes.is_empty() {
             let contract = dataset
                 .contracts
@@ -143,6 +148,7 @@ pub(super) fn places<'a>(roles: &Roles<'a>, project: &str) -> Vec<Place<'a>> {
             });
         }
     }
+
     for (pipeline, traced) in &datasets.scenarios {
         add_quarantines(
             &mut found,
@@ -163,6 +169,7 @@ fn describe_derived(
     derived: &BTreeSet<ColumnId>,
 ) {
     let Some(sink) = dataset.sink else { return };
+
     let among = |set: &BTreeSet<ColumnId>, name: &String| set.contains(&(at, name.clone()));
     let is_total = |name: &String| {
         let is_number = sink
@@ -175,6 +182,7 @@ fn describe_derived(
                 .get(name)
                 .is_some_and(|column| column.flow.is_aggregated)
     };
+
     let open: Vec<String> = dataset
         .columns
         .keys()
@@ -186,6 +194,7 @@ fn describe_derived(
     } else {
         "run its scenario again"
     };
+
     if has_owners {
         let is_mixed = |name: &String| {
             dataset
@@ -233,6 +242,7 @@ fn layout<'n>(
         let (Some(role), Some(form)) = (role(&ids, &column), column.form) else {
             continue;
         };
+
         let is_email = roles
             .identifiers
             .get(role.identifier)
@@ -245,6 +255,7 @@ fn layout<'n>(
         if !is_reliable {
             layout.joined.clone_from(&roles.joined);
         }
+
         let needs_spelling = is_email && !form.keyed.is_empty() && !column.flow.has_one_case;
         layout.columns.push(SearchedColumn {
             name: name.clone(),
@@ -255,6 +266,7 @@ fn layout<'n>(
             needs_spelling,
         });
     }
+
     layout
 }
 
@@ -268,6 +280,7 @@ fn stages(roles: &Roles<'_>, pipeline: &Pipeline, traced: &[Flows]) -> Layouts {
             roles.inherited(column).cloned()
         })
     };
+
     let mut found = BTreeMap::new();
     for (node, flows) in pipeline.nodes.iter().zip(traced) {
         found.extend(
@@ -293,6 +306,7 @@ fn stages(roles: &Roles<'_>, pipeline: &Pipeline, traced: &[Flows]) -> Layouts {
         }
         found.insert(node.name.clone(), of(&all));
     }
+
     found.extend(pipeline.sinks.iter().filter_map(|sink| {
         Some((
             format!("sink:{}", sink.name),
@@ -314,6 +328,7 @@ fn add_quarantines<'a>(
     if layouts.values().all(|layout| layout.columns.is_empty()) {
         return;
     }
+
     let declared = pipeline
         .sinks
         .iter()

@@ -63,6 +63,7 @@ impl<'a> Roles<'a> {
             joined,
         };
         roles.add_identifier(contract, field, 0);
+
         let mut mentions = Vec::new();
         let mut owners = BTreeSet::from([contract.name.as_str()]);
         for other in contracts.values() {
@@ -76,6 +77,7 @@ impl<'a> Roles<'a> {
                 }
             }
         }
+
         // The key of a report may be that of something else, such as a product with its best buyer.
         let is_referenced = |name: &str| {
             contracts
@@ -99,6 +101,7 @@ impl<'a> Roles<'a> {
             .iter()
             .filter_map(|name| contracts.get(name))
             .for_each(|owner| roles.add_keys(owner, 1));
+
         let mut open: Vec<(&Contract, &Reference)> = contracts
             .values()
             .flat_map(|from| {
@@ -130,6 +133,7 @@ impl<'a> Roles<'a> {
                 mentions.push((&from.name, &reference.column, identifier));
             }
         }
+
         for (contract, field, identifier) in mentions {
             roles.spread(
                 contract,
@@ -140,6 +144,7 @@ impl<'a> Roles<'a> {
                 },
             );
         }
+
         roles.find_others(request);
         roles
     }
@@ -223,6 +228,7 @@ impl<'a> Roles<'a> {
             }
             self.roles.insert(id, role.clone());
         }
+
         loop {
             let open = self
                 .datasets
@@ -254,6 +260,7 @@ impl<'a> Roles<'a> {
         }) {
             return true;
         }
+
         let others = || {
             from.references
                 .iter()
@@ -278,6 +285,7 @@ impl<'a> Roles<'a> {
                     .map(|reference| reference.contract.as_str()),
             );
         }
+
         others().any(|name| name == by.contract)
     }
 
@@ -295,6 +303,7 @@ impl<'a> Roles<'a> {
                 .columns
                 .keys()
                 .any(|name| self.roles.contains_key(&(at, name.clone())));
+
             for contract in dataset
                 .contracts
                 .iter()

@@ -105,6 +105,7 @@ impl Sieve {
                 key,
             })
         };
+
         let mut layouts = BTreeMap::new();
         for (name, layout) in &place.layouts {
             let tests = layout
@@ -120,6 +121,7 @@ impl Sieve {
                 },
             );
         }
+
         // Any other value, such as a number, could also be in another cell.
         let is_email = person
             .identifiers
@@ -130,6 +132,7 @@ impl Sieve {
             .filter(|_| is_email)
             .map(|known| known.text.trim().to_lowercase())
             .collect();
+
         let is_quarantine = place.report.kind == PlaceKind::Quarantine;
         let field = person
             .identifiers
@@ -143,6 +146,7 @@ impl Sieve {
                 .map(|known| known.text.clone())
                 .collect(),
         );
+
         Ok(Self {
             layouts,
             is_quarantine,
@@ -174,6 +178,7 @@ impl Sieve {
             };
             tests.judge(tests.tests.iter().map(cell).collect(), false, seen)
         };
+
         let verdict = self
             .layouts
             .get(name)
@@ -190,6 +195,7 @@ impl Sieve {
                 .outdated
                 .insert(format!("the records of `{}` in `{}`", name.1, name.0));
         }
+
         // In an invalid record, the address may be in any cell.
         let has_address = || {
             cells
@@ -197,6 +203,7 @@ impl Sieve {
                 .filter_map(|(_, text)| text.as_deref())
                 .any(|text| self.has_address(text))
         };
+
         match (verdict, cells.as_slice()) {
             (Verdict::Other, [(name, _)]) if name == "raw" && has_address() => Verdict::Own,
             (Verdict::Other, _) if has_address() => Verdict::Shared,
@@ -244,6 +251,7 @@ impl ErasureFilter for Sieve {
         if self.interrupt.load(Relaxed) {
             return Err(StorageError::Interrupted);
         }
+
         let mut verdicts = Vec::with_capacity(batch.num_rows());
         for row in 0..batch.num_rows() {
             let cell = |name: &str| {
@@ -282,6 +290,7 @@ impl ErasureFilter for Sieve {
                 },
             );
         }
+
         for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
             let others = verdicts
                 .iter()
@@ -300,6 +309,7 @@ impl ErasureFilter for Sieve {
                     .insert(format!("the column `{}`", field.name()));
             }
         }
+
         let rows = |wanted: Verdict| verdicts.iter().map(|verdict| *verdict == wanted).collect();
         Ok(Sifted {
             own: rows(Verdict::Own),
@@ -351,6 +361,7 @@ impl Tests {
             let is_found = !test.find(&text).is_empty();
             present.push((test, text, is_found));
         }
+
         let own = || present.iter().filter(|(test, ..)| test.is_own());
         let found = || {
             own()
@@ -368,6 +379,7 @@ impl Tests {
                 .extend(mentions.filter_map(|(test, ..)| test.column.role.mentioned_by.clone()));
             return verdict;
         };
+
         // The number of an order does not outweigh its customer: the order can change hands, and the number can be used again.
         let is_doubted = |(test, text, is_found): &(&Test, String, bool)| {
             test.depth < depth && !is_found
@@ -384,6 +396,7 @@ impl Tests {
             seen.doubted.extend(keys.cloned());
             return Verdict::Shared;
         }
+
         let differs = |identifier: usize| {
             own().any(|(test, _, is_found)| !is_found && test.column.role.identifier == identifier)
         };
@@ -393,6 +406,7 @@ impl Tests {
             seen.others.extend(self.layout.others.iter().cloned());
             return Verdict::Shared;
         }
+
         // A join can put the person beside a row of somebody else.
         if let Some(contract) = self
             .layout
@@ -403,6 +417,7 @@ impl Tests {
             seen.others.insert(contract.clone());
             return Verdict::Shared;
         }
+
         seen.has_stranger |= depth == 1
             && (lacks_subject || differs(SUBJECT))
             && own().all(|(test, ..)| test.column.is_reliable);
@@ -422,6 +437,7 @@ impl Tests {
                 text: text.clone(),
             });
         }
+
         Verdict::Own
     }
 }

@@ -42,6 +42,7 @@ impl<'a> Store<'a> {
         if !is_source && location.plugin_connector().is_some() {
             return Ok(Vec::new());
         }
+
         let whole = Self {
             place,
             location,
@@ -68,6 +69,7 @@ impl<'a> Store<'a> {
         if !is_glob(&whole.location.path) || is_source && !whole.location.format.is_versioned() {
             return Ok(vec![whole]);
         }
+
         let path = whole.location.path.trim_end_matches('/');
         let files = match whole.location.format {
             // Only the names matter. A Parquet source would reject the files of a Delta table.
@@ -80,6 +82,7 @@ impl<'a> Store<'a> {
             .iter()
             .map(|name| name.split('/').take(depth).collect::<Vec<_>>().join("/"))
             .collect();
+
         Ok(paths
             .into_iter()
             .map(|path| Self {
@@ -108,6 +111,7 @@ impl<'a> Store<'a> {
                 None => contract_of("erase", &*self.schema()?),
             },
         };
+
         let mut found = Found::default();
         self.read(
             &Contract {
@@ -201,6 +205,7 @@ impl<'a> Store<'a> {
             }
             each(decoded)
         };
+
         read_all(
             &self.options.connectors,
             &SourceSpec::of(&contract.name, &files, Some(contract), &self.options.root),
@@ -232,6 +237,7 @@ impl<'a> Store<'a> {
             drift,
             ..contract_of("erase", &schema)
         };
+
         let default = quarantine::default_sink(self.location.clone());
         let sink: &SinkNode = self.place.sink.unwrap_or(&default);
         let spec = SinkSpec::of(sink, schema, root, &id, interrupt);
@@ -241,6 +247,7 @@ impl<'a> Store<'a> {
             key: connectors.key(&self.location)?,
             ..spec
         };
+
         // The claim comes first, so that no run publishes between reading and writing.
         let mut output = connectors.get(&self.location)?.write(&spec)?;
         let mut found = Found::default();
@@ -254,6 +261,7 @@ impl<'a> Store<'a> {
         if found.rows == 0 {
             return Ok(found);
         }
+
         let (outcome, journal) = publish(
             root,
             connectors,

@@ -64,6 +64,7 @@ pub(super) fn redact(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, Engine
             .map(make_array)
             .map_err(EngineError::engine("cannot mask a column"))
     };
+
     let texts = |text: &str| -> StringViewArray {
         (0..rows)
             .map(|row| {
@@ -74,6 +75,7 @@ pub(super) fn redact(array: &ArrayRef, ty: &DataType) -> Result<ArrayRef, Engine
             })
             .collect()
     };
+
     Ok(match ty {
         DataType::Utf8View => Arc::new(texts(REDACTED)),
         ty if runi_io::json::is_json(ty) => {

@@ -92,6 +92,7 @@ impl FieldCipher {
                 "cannot get random numbers from the system",
             ))?;
         }
+
         let mut nonces = nonces.iter();
         let mut out = StringViewBuilder::with_capacity(array.len());
         let (mut sealed, mut text, mut result) = (Vec::new(), String::new(), Ok(()));
@@ -108,6 +109,7 @@ impl FieldCipher {
             }
             _ => out.append_null(),
         })?;
+
         result.map_err(EngineError::engine("cannot encrypt a value"))?;
         Ok(Arc::new(out.finish()))
     }
@@ -171,10 +173,12 @@ pub fn decrypt(
     let mut sealed = URL_SAFE_NO_PAD
         .decode(sealed)
         .map_err(|_| Unreadable::Changed)?;
+
     let key = keys
         .iter()
         .find(|key| key.id == id)
         .ok_or_else(|| Unreadable::UnknownKey(id.to_owned()))?;
+
     let (nonce, rest) = sealed
         .split_first_chunk_mut::<NONCE_LEN>()
         .ok_or(Unreadable::Changed)?;
@@ -189,6 +193,7 @@ pub fn decrypt(
         &Tag::from(*tag),
     );
     opened.map_err(|_| Unreadable::Changed)?;
+
     let end = text
         .iter()
         .rposition(|byte| *byte == END_OF_TEXT)

@@ -129,6 +129,7 @@ where
     };
     let lowest = lowest.unwrap_or(T::Native::MIN_TOTAL_ORDER);
     let limit: i128 = lowest.into();
+
     let floored = array.as_primitive::<T>().unary::<_, T>(|value| {
         let value: i128 = value.into();
         let floor = value

@@ -71,6 +71,7 @@ impl MaskPlan {
             let ty = to_arrow(&column.ty);
             let action = action(contract, column, &ty, keys)?;
             let nullable = column.nullable || ty == DataType::Null;
+
             if matches!(action, Action::Null) && !nullable {
                 return Err(cannot_mask(
                     column,
@@ -88,9 +89,11 @@ impl MaskPlan {
                 );
                 return Err(cannot_mask(column, message));
             }
+
             fields.push(Field::new(&column.name, ty.clone(), nullable));
             masked.push(MaskedColumn { index, ty, action });
         }
+
         Ok(Self {
             schema: Arc::new(Schema::new(fields)),
             columns: masked,
@@ -150,6 +153,7 @@ fn action(
         );
         return Err(cannot_mask(column, message));
     }
+
     let no_key = |setting: &str| {
         let (name, mask) = (&column.name, mask.name());
         let message = format!(
@@ -160,6 +164,7 @@ fn action(
             message,
         })
     };
+
     let keyed = |make: fn(&MaskKey) -> Option<KeyedHash>| {
         let secret = |message: String| {
             EngineError::Storage(StorageError::Secret {
@@ -182,6 +187,7 @@ fn action(
             .map(Action::Keyed)
             .ok_or_else(|| secret("the key cannot be used".to_owned()))
     };
+
     Ok(match mask {
         Mask::Null => Action::Null,
         Mask::Redact => Action::Redact,

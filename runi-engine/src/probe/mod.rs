@@ -95,6 +95,7 @@ fn differences(connectors: &Connectors, probe: &Probe<'_>) -> Result<Vec<Differe
             allowed: drift.is_allowed(probe.contract),
         }
     };
+
     Ok(open(connectors, probe, probe.contract)?
         .drift
         .into_iter()
@@ -122,6 +123,7 @@ fn ask(
                 .is_none_or(|before| footers.rejects_nothing(before));
         is_enough.then_some(answer)
     };
+
     let mut answers: Vec<Option<Answer>> = questions.iter().map(from_footers).collect();
     let unanswered = questions
         .iter()
@@ -130,6 +132,7 @@ fn ask(
     let rules: Vec<Vec<String>> = unanswered
         .map(|(question, _)| rule_names(question))
         .collect();
+
     if !rules.is_empty() {
         let scanned = scan::scan(connectors, probe, &rules)?;
         for (answer, scanned) in answers

@@ -203,12 +203,14 @@ fn duplicates(
     if !rules.keys().any(|(bit, _)| is_wanted(bit)) {
         return Ok(Vec::new());
     }
+
     let OpenSource { schema, reader, .. } = open(connectors, probe, contract)?;
     let spool = TempDirectory::create(probe.root)?;
     let mut collectors = Vec::new();
     for (bit, key) in rules.keys().filter(|(bit, _)| is_wanted(*bit)) {
         collectors.push((bit, KeyCollector::new(key, &schema, spool.path())?));
     }
+
     let keeps_first = collectors
         .iter()
         .any(|(_, collector)| collector.ignores_invalid());
@@ -232,6 +234,7 @@ fn duplicates(
             first += rows.len();
         }
     }
+
     collectors
         .into_iter()
         .map(|(bit, collector)| Ok((bit, collector.finish()?)))
@@ -250,6 +253,7 @@ impl QuestionCount {
             .all(|info| info.on_fail == OnFail::Warn);
         let rejects =
             |info: &RuleInfo| info.on_fail != OnFail::Warn || only_warns && is_asked(info);
+
         Self {
             mask: rules.select(is_asked),
             before: old.map_or_else(|| RuleMask::none(0), |old| old.select(rejects)),
@@ -278,10 +282,12 @@ impl QuestionCount {
             Some(rejected) => &broken & &!rejected,
             None => broken.clone(),
         };
+
         let found = new.count_set_bits() as u64;
         self.answer.violating += found;
         self.answer.already_invalid += broken.count_set_bits() as u64 - found;
         self.answer.failing += verdicts.rows_with(&self.fatal).count_set_bits() as u64;
+
         for row in new
             .set_indices()
             .take(SAMPLES.saturating_sub(self.answer.samples.len()))

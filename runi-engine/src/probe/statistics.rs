@@ -71,6 +71,7 @@ impl Footers {
             }
             Question::Duplicates { .. } | Question::Key { .. } => return None,
         };
+
         let fails = matches!(question, Question::Nulls { column } if required(contract, column) == Some(OnFail::Fail));
         let stopping = if fails { violating } else { 0 };
         Some(Answer {
@@ -104,6 +105,7 @@ impl Footers {
                 && (required.is_none() || self.nulls(contract, &field.name) == Some(0))
                 && (range.is_none() || self.all_in_range(contract, &field.name))
         };
+
         // Footers do not show whether keys are unique.
         contract.keys.is_empty()
             && contract.rules.is_empty()

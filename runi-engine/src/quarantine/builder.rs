@@ -163,6 +163,7 @@ impl QuarantineBuilder {
                     current_record(&rows.batch, row, sensitive, is_raw)?,
                 )),
             };
+
             let (position, record) = describe(self.raw_allowed)?;
             let mut reasons = reasons(row);
             record.add_originals(&mut reasons, rows.batch.schema_ref());
@@ -172,6 +173,7 @@ impl QuarantineBuilder {
             })?;
             self.push(stage, contract.as_deref(), &position, &record, &reasons);
         }
+
         Ok(())
     }
 
@@ -239,6 +241,7 @@ impl QuarantineBuilder {
     ) -> (SourcePosition<'a>, Record) {
         let (chunk, record) = (&origin.chunk, origin.record(row));
         let raw = &chunk.raw;
+
         let (mut json, mut read) = (String::from("{"), Vec::new());
         // The number of columns with hidden names.
         let mut hidden_names = 0;
@@ -264,6 +267,7 @@ impl QuarantineBuilder {
             } else {
                 push_text(&mut json, &cell.column);
             }
+
             json.push(':');
             match &cell.text {
                 // Another scenario can have computed the cell, so that its value decides whether it is null.
@@ -278,6 +282,7 @@ impl QuarantineBuilder {
             }
         }
         json.push('}');
+
         let file = self.shown_path(&chunk.source, &chunk.file);
         let position = SourcePosition {
             source: Some(&chunk.source),
@@ -346,9 +351,11 @@ impl QuarantineBuilder {
                 Cow::Borrowed(error.as_str())
             });
         }
+
         self.rules.append(true);
         self.titles.append(true);
         self.errors.append(true);
+
         self.contract.append_option(contract);
         self.source.append_option(position.source);
         self.file.append_option(position.file.as_deref());
@@ -398,6 +405,7 @@ fn malformed_record(malformed: &Malformed, is_withheld: bool) -> (Record, [Reaso
     } else {
         &malformed.error
     };
+
     let reason = Reason {
         rule: "malformed".to_owned(),
         title: "the record can be parsed".to_owned(),

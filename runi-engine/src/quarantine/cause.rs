@@ -16,6 +16,7 @@ pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Opt
     if text.is_empty() {
         return Some("the text is empty, but not null".to_owned());
     }
+
     let is_other_type = || {
         matches!(
             serde_json::from_str(text),
@@ -28,6 +29,7 @@ pub(super) fn describe(cell: &RawCell, ty: &DataType, quotes_texts: bool) -> Opt
             quoted(&format!("\"{text}\""))
         ));
     }
+
     let shown = quoted(text);
     Some(
         match number_problem(ty, text).or_else(|| advice(ty, text).map(str::to_owned)) {

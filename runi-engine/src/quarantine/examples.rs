@@ -58,6 +58,7 @@ impl Examples {
         {
             return Ok(());
         }
+
         if all.len() >= MAX_EXAMPLES {
             let is_repeated = |one: &Example| {
                 all.iter()
@@ -70,6 +71,7 @@ impl Examples {
             };
             all.remove(at);
         }
+
         let mut example = example()?;
         example
             .errors

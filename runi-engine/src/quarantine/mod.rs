@@ -92,6 +92,7 @@ pub fn schema() -> SchemaRef {
         )
     };
     let number = |name: &str| Field::new(name, DataType::Int64, false);
+
     Arc::new(Schema::new(vec![
         text("run_id"),
         text("scenario"),

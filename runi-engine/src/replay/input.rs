@@ -93,6 +93,7 @@ pub(super) fn originals(
             .map(|record| record.row)
             .collect::<BTreeSet<_>>(),
     );
+
     let (mut found, json) = (HashMap::new(), json_fields(contract));
     let files = read_all::<EngineError>(
         &options.connectors,
@@ -128,6 +129,7 @@ pub(super) fn originals(
             Ok(())
         },
     )?;
+
     Ok(matches!(files.as_slice(), [file] if file.digest == **digest).then_some(found))
 }
 
@@ -147,6 +149,7 @@ impl Records {
             .filter(|field| field.default.is_none() || is_given(&field.name))
             .map(|field| &*field.name)
             .collect();
+
         let quoted = |text: &str| format!("\"{}\"", text.replace('"', "\"\""));
         let mut csv = fields
             .iter()
@@ -154,6 +157,7 @@ impl Records {
             .collect::<Vec<_>>()
             .join(",")
             + "\n";
+
         for record in records {
             let cells = fields.iter().map(|field| {
                 cell(record, contract, field)

@@ -68,6 +68,7 @@ impl<'a> Replay<'a> {
         let lock = lock
             .and_then(|file| file.lock().map(|()| file))
             .map_err(EngineError::io("lock", &path))?;
+
         // A killed replay is only in the log after this.
         if let Some(unfinished) = runi_io::commit::recover(&options.root, &options.connectors)?
             .unfinished
@@ -75,6 +76,7 @@ impl<'a> Replay<'a> {
         {
             return Err(EngineError::Storage(StorageError::Unfinished(unfinished)));
         }
+
         let (log, privacy) = (
             RunLog::at(&options.root).records()?,
             SourcePrivacy::new(pipeline),
@@ -120,6 +122,7 @@ impl<'a> Replay<'a> {
                     .any(|node| node.sensitive.contains(name));
             in_a_step || self.privacy.hides(&record.source, name)
         };
+
         let mut masked = Waiting {
             file: self
                 .privacy
@@ -169,6 +172,7 @@ impl<'a> Replay<'a> {
         for reference in self.pipeline.secrets().filter(|_| !self.waiting.is_empty()) {
             runi_io::secret::existing_key(reference, &self.options.secrets, &self.options.root)?;
         }
+
         let own: Vec<&RunRecord> = self
             .log
             .iter()
@@ -176,6 +180,7 @@ impl<'a> Replay<'a> {
                 run.slug == self.pipeline.slug && run.environment == self.pipeline.environment
             })
             .collect();
+
         let mut done = Replayed::default();
         let mut groups: BTreeMap<(NodeId, Option<&String>), Vec<Attempt<'_>>> = BTreeMap::new();
         for record in &self.waiting {
@@ -196,6 +201,7 @@ impl<'a> Replay<'a> {
                 }),
             }
         }
+
         for ((id, during), attempts) in groups {
             let Some((.., source)) = self.pipeline.sources().find(|(node, _)| node.id == id) else {
                 continue;
@@ -212,6 +218,7 @@ impl<'a> Replay<'a> {
             if attempts.is_empty() {
                 continue;
             }
+
             let listed = |(
                 Waiting {
                     id,
@@ -235,6 +242,7 @@ impl<'a> Replay<'a> {
                     .map(|(_, cells)| cells)
                     .collect::<Vec<_>>(),
             );
+
             let connectors = self.options.connectors.clone().with(
                 Connector::new(SCHEME, |location| location.scheme() == Some(SCHEME))
                     .with_source(Arc::new(records)),
@@ -247,12 +255,14 @@ impl<'a> Replay<'a> {
                     ..self.options.clone()
                 },
             );
+
             let has_failed = outcome.error.is_some() || outcome.log_error.is_some();
             done.runs.push(outcome);
             if has_failed {
                 break;
             }
         }
+
         Ok(done)
     }
 
@@ -265,6 +275,7 @@ impl<'a> Replay<'a> {
     ) -> Result<(NodeId, Option<&'r String>), UnreplayableRecord> {
         let run = log.iter().find(|run| run.run_id == record.run_id);
         let run = run.ok_or(UnreplayableRecord::UnknownRun)?;
+
         let source = self
             .pipeline
             .sources()
@@ -274,6 +285,7 @@ impl<'a> Replay<'a> {
         if let Some(why) = rules::source_refusal(self.pipeline, node.id, source) {
             return Err(UnreplayableRecord::UnsupportedSource(why));
         }
+
         if let Some(contract) = source.contract.as_ref().map(|binding| &binding.contract) {
             let is_known = |name: &String| {
                 name.starts_with(HIDDEN)
@@ -294,6 +306,7 @@ impl<'a> Replay<'a> {
                 return Err(UnreplayableRecord::Unparsed);
             }
         }
+
         rules::record_refusal(self.pipeline, node.id, record, *cells != record.record, log)
             .map_or(Ok((node.id, run.interval.as_ref())), |why| {
                 Err(UnreplayableRecord::Conflict(why))
@@ -321,6 +334,7 @@ impl<'a> Replay<'a> {
                 .filter(|name| is_hidden(cells, name))
                 .collect::<Vec<_>>()
         };
+
         let mut by_file: BTreeMap<(&String, &String), Vec<&Waiting>> = BTreeMap::new();
         for (record, _) in attempts
             .iter()
@@ -331,6 +345,7 @@ impl<'a> Replay<'a> {
                 .or_default()
                 .push(record);
         }
+
         let mut read = HashMap::new();
         for ((run_id, file), records) in by_file {
             let run = self.log.iter().find(|run| run.run_id == *run_id);
@@ -344,6 +359,7 @@ impl<'a> Replay<'a> {
                     .unwrap_or_default(),
             );
         }
+
         let complete = |(record, mut cells): Attempt<'r>| {
             let original = read
                 .get(&(record.run_id.clone(), record.file.clone()))
@@ -367,6 +383,7 @@ impl<'a> Replay<'a> {
             }
             Some((record, cells))
         };
+
         Ok(attempts.into_iter().filter_map(complete).collect())
     }
 
@@ -377,6 +394,7 @@ impl<'a> Replay<'a> {
             || self.pipeline.clone(),
             |interval| self.pipeline.during(interval),
         );
+
         // A quarantine that is overwritten would lose its other records, so the new reasons go to `.runi` instead.
         let quarantines = pipeline
             .sinks
@@ -386,6 +404,7 @@ impl<'a> Replay<'a> {
             .chain(quarantines)
             .cloned()
             .collect();
+
         for node in &mut pipeline.nodes {
             let NodeKind::Source(source) = &mut node.kind else {
                 continue;
@@ -403,6 +422,7 @@ impl<'a> Replay<'a> {
                 };
             }
         }
+
         // Thresholds and assertions are about whole inputs.
         Pipeline {
             sinks,

@@ -32,6 +32,7 @@ pub(super) fn source_refusal(
             "the scenario is a stream; send the corrected records to its source again".to_owned(),
         );
     }
+
     if let Some(query) = pipeline
         .nodes
         .iter()
@@ -42,6 +43,7 @@ pub(super) fn source_refusal(
             query.name
         ));
     }
+
     sinks_of(pipeline, id).find_map(|sink| {
         let mut keys = sink
             .contract
@@ -86,6 +88,7 @@ pub(super) fn record_refusal(
     log: &[&RunRecord],
 ) -> Option<String> {
     let sinks: Vec<&SinkNode> = sinks_of(pipeline, source).collect();
+
     // Alone, it would have no duplicate.
     if !is_mended
         && record
@@ -95,6 +98,7 @@ pub(super) fn record_refusal(
     {
         return Some("has the key of another record; change it if it is to be added".to_owned());
     }
+
     let appends = sinks.iter().any(|sink| sink.mode == WriteMode::Append);
     if appends && !has_missed_all(pipeline, &sinks, &record.stage) {
         return Some(format!(
@@ -102,6 +106,7 @@ pub(super) fn record_refusal(
             record.stage
         ));
     }
+
     let later = || {
         log.iter().filter(|run| {
             run.run_id > record.run_id && run.replayed.is_empty() && has_published(run)
@@ -122,6 +127,7 @@ pub(super) fn record_refusal(
             record.file
         ));
     }
+
     let is_old = later().any(|run| run.rows_written() > 0);
     let unordered = sinks
         .iter()

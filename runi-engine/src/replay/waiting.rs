@@ -71,12 +71,14 @@ pub(super) fn waiting(
                 .map(|record| (record.id.as_str(), run.run_id.as_str()))
         })
         .collect();
+
     let mut found: BTreeMap<String, Waiting> = BTreeMap::new();
     for mut entry in entries(pipeline, options)? {
         let run = runs.get(entry.run_id.as_str());
         if run.is_some_and(|run| !counts(run)) {
             continue;
         }
+
         let quarantined_by = entry.run_id.clone();
         match run.filter(|run| !run.replayed.is_empty()) {
             Some(replay) => {
@@ -126,6 +128,7 @@ pub(super) fn waiting(
                 entry.id = id.to_hex().chars().take(16).collect();
             }
         }
+
         let is_open = last_replay
             .get(entry.id.as_str())
             .is_none_or(|replay| *replay == quarantined_by);
@@ -137,6 +140,7 @@ pub(super) fn waiting(
             found.insert(entry.id.clone(), entry);
         }
     }
+
     let mut all: Vec<Waiting> = found.into_values().collect();
     all.sort_by(|a, b| (&a.run_id, &a.file, a.row).cmp(&(&b.run_id, &b.file, b.row)));
     Ok(all)
@@ -162,6 +166,7 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
             .connectors
             .written(&sink.location.of_all_intervals())
     });
+
     let mut found = Vec::new();
     for place in declared.chain([quarantine::default_location(&pipeline.slug, "*")]) {
         let contract = contract_of("quarantine", &*quarantine::schema_for(&place.format)?);
@@ -186,6 +191,7 @@ fn entries(pipeline: &Pipeline, options: &RunOptions) -> Result<Vec<Waiting>, En
             )?;
         }
     }
+
     Ok(found)
 }
 
@@ -201,6 +207,7 @@ fn cells(record: &str, pipeline: &Pipeline, source: &str, file: &str) -> JsonRec
     let json = source
         .and_then(|source| Some(json_fields(&source.contract.as_ref()?.contract)))
         .unwrap_or_default();
+
     let mut cells = json_records_with(record, &json)
         .ok()
         .and_then(|records| records.into_iter().next())
@@ -236,6 +243,7 @@ fn entry(
         };
         Ok::<Vec<String>, EngineError>(list.unwrap_or_default())
     };
+
     let (Some(source), Some(file), Some(Ok(number))) = (
         text("source")?,
         text("file")?,
@@ -246,6 +254,7 @@ fn entry(
     if text("scenario")?.as_deref() != Some(pipeline.scenario.as_str()) {
         return Ok(None);
     }
+
     let record = cells(
         &text("record")?.unwrap_or_default(),
         pipeline,

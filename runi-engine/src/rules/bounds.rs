@@ -42,6 +42,7 @@ impl Bounds {
         let wrong = |text: &str| {
             EngineError::engine("invalid range")(format!("`{text}` is not a value of type {ty}"))
         };
+
         if matches!(ty, DataType::Float32 | DataType::Float64) {
             let parse = |text: &Option<String>, default: f64| match text {
                 Some(text) => unquoted(text)
@@ -55,6 +56,7 @@ impl Bounds {
                 parse(&range.min, f64::NEG_INFINITY)?,
                 parse(&range.max, f64::INFINITY)?,
             );
+
             // An exclusive limit becomes the next float inside the range. A missing limit remains infinite.
             let (next_lo, next_hi) = (
                 range.exclusive && range.min.is_some(),
@@ -66,6 +68,7 @@ impl Bounds {
                     hi: if next_hi { hi.next_down() } else { hi },
                 });
             }
+
             // Limits have the type of the column, like the values: `0.1` is the float that is closest to 0.1.
             let (lo, hi) = (lo as f32, hi as f32);
             let (lo, hi) = (
@@ -77,6 +80,7 @@ impl Bounds {
                 hi: hi.into(),
             });
         }
+
         let parse = |text: &str| parse_integer(unquoted(text), ty).ok_or_else(|| wrong(text));
         let lo = match range.min.as_deref().map(parse).transpose()? {
             Some((floor, exact)) if exact && !range.exclusive => floor,
@@ -133,6 +137,7 @@ impl Bounds {
             DataType::Float64 => self.outside_float(array.as_primitive::<Float64Type>()),
             other => return Err(unsupported(other)),
         };
+
         Ok(without_nulls(rows, array))
     }
 
@@ -144,6 +149,7 @@ impl Bounds {
         let Self::Whole { lo, hi } = self else {
             return BooleanBuffer::new_unset(array.len());
         };
+
         // A limit that does not fit the type excludes either no values or all values.
         let lo = match T::Native::try_from(lo) {
             Ok(lo) => lo,
@@ -155,6 +161,7 @@ impl Bounds {
             Err(_) if hi > 0 => T::Native::MAX_TOTAL_ORDER,
             Err(_) => return BooleanBuffer::new_set(array.len()),
         };
+
         let mut values = array.values().iter();
         BooleanBuffer::collect_bool(array.len(), |_| {
             values

@@ -74,12 +74,14 @@ impl ContractRules {
             references: Vec::new(),
             positions,
         };
+
         for field in &contract.fields {
             out.add_field(contract, field, schema)?;
         }
         for key in &contract.keys {
             out.add_key(key, key.on_fail.unwrap_or(contract.on_fail));
         }
+
         for reference in &contract.references {
             out.references.push((out.rules.len(), reference.clone()));
             let title = format!(
@@ -94,6 +96,7 @@ impl ContractRules {
                 Check::Set,
             );
         }
+
         for rule in &contract.rules {
             let predicate = predicates(&rule.sql)?;
             out.add(

@@ -126,6 +126,7 @@ mod tests {
             Box::new(DataType::String),
             Box::new(DataType::List(Box::new(part))),
         );
+
         let json = r#"{"a": {"x": [{"c": "red"}, {"c": null}]}}
             {"a": {"x": [], "y": [{"n": 1, "c": "green"}]}}
             {"a": null}
@@ -137,6 +138,7 @@ mod tests {
             .next()
             .unwrap()
             .unwrap();
+
         let rows = |array: &ArrayRef| {
             Allowed::of(&map)
                 .unwrap()

@@ -54,6 +54,7 @@ fn violations(
         Check::Predicate(condition) => return condition_violations(condition, batch).map(Some),
         Check::Set => return Ok(None),
     };
+
     let values = || column_at(batch, *column, "cannot check a contract");
     let rows = match check {
         ColumnCheck::Type => return Ok(unparsed.get(column).map(|rows| (*rows).clone())),

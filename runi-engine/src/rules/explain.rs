@@ -31,6 +31,7 @@ impl ContractRules {
                 ),
             };
         }
+
         let values = || {
             info.columns
                 .iter()

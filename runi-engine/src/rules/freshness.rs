@@ -55,6 +55,7 @@ impl Newest {
         let column = batch
             .column_by_name(&self.column)
             .ok_or_else(|| wrong(format!("the batch has no column `{}`", self.column)))?;
+
         // With or without a time zone, the stored number is relative to 1970 in UTC. So only the unit must be converted.
         let zone = match column.data_type() {
             DataType::Timestamp(_, zone) => zone.clone(),
@@ -68,6 +69,7 @@ impl Newest {
         };
         let millis = cast(column, &DataType::Timestamp(TimeUnit::Millisecond, zone))
             .map_err(EngineError::engine("cannot check freshness"))?;
+
         self.at = self
             .at
             .max(max(millis.as_primitive::<TimestampMillisecondType>()));

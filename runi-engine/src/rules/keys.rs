@@ -111,6 +111,7 @@ impl KeyCollector {
         let types = types
             .collect::<Result<_, _>>()
             .map_err(EngineError::engine("cannot check a key"))?;
+
         let columns = KeyColumns {
             names: key.columns.clone(),
             identities: Identities::new(types)?,
@@ -120,6 +121,7 @@ impl KeyCollector {
             .clone()
             .filter(|_| key.duplicates != Policy::RejectAll);
         let partitions = Partitions::new(1 + usize::from(order.is_some()), budget, dir);
+
         Ok(Self {
             columns: Arc::new(columns),
             partitions: Mutex::new(partitions),
@@ -152,6 +154,7 @@ impl KeyCollector {
             .as_ref()
             .map(|order| ranks(column(batch, order)?, self.policy))
             .transpose()?;
+
         let mut entries = lock(&self.partitions).batch();
         for (row, identity) in identities.into_iter().enumerate() {
             if let Some(identity) = identity
@@ -208,9 +211,11 @@ fn repeated(entries: &Entries, policy: Policy) -> FxHashMap<u128, u64> {
             }
         })
         .collect();
+
     if kept.is_empty() {
         return FxHashMap::default();
     }
+
     for (identity, place) in entries.iter() {
         if let Some(best) = kept.get_mut(&identity) {
             *best = match *best {
@@ -220,6 +225,7 @@ fn repeated(entries: &Entries, policy: Policy) -> FxHashMap<u128, u64> {
             };
         }
     }
+
     kept.into_iter()
         .filter_map(|(identity, place)| Some((identity, *place?.last()?)))
         .collect()

@@ -138,6 +138,7 @@ fn flatten(hir: &Hir, out: &mut Vec<Run>) -> Option<()> {
         HirKind::Concat(parts) => parts.iter().try_for_each(|part| flatten(part, out))?,
         HirKind::Look(_) | HirKind::Alternation(_) => return None,
     }
+
     Some(())
 }
 

@@ -128,6 +128,7 @@ pub fn mark_self_references(
     if references.is_empty() {
         return Ok(());
     }
+
     // For each row of the source: its batch, its index in the batch, and whether it is valid.
     let mut positions: Vec<(usize, usize)> = Vec::new();
     let mut valid: Vec<bool> = Vec::new();
@@ -140,10 +141,12 @@ pub fn mark_self_references(
                 .map(|invalid| !invalid),
         );
     }
+
     let links = references
         .iter()
         .map(|reference| links(batches, *reference, invalidating, &valid));
     let mut links = links.collect::<Result<Vec<Links>, EngineError>>()?;
+
     // Rows that became invalid, but whose referrers were not checked yet.
     let mut invalid: Vec<usize> = Vec::new();
     let mut mark = |row: usize, bit: usize, invalidates: bool, invalid: &mut Vec<usize>| {
@@ -161,6 +164,7 @@ pub fn mark_self_references(
             invalid.push(row);
         }
     };
+
     for link in &links {
         let missing = link
             .referrers
@@ -171,6 +175,7 @@ pub fn mark_self_references(
             .chain(&link.impossible)
             .for_each(|row| mark(*row, link.bit, link.invalidates, &mut invalid));
     }
+
     while let Some(row) = invalid.pop() {
         for link in &mut links {
             let Some(Some(target)) = link.targets.get(row) else {
@@ -206,6 +211,7 @@ fn links(
         referrers: FxHashMap::default(),
         impossible: Vec::new(),
     };
+
     let Some((first, _)) = batches.first() else {
         return Ok(links);
     };
@@ -214,6 +220,7 @@ fn links(
             .data_type()
             .clone(),
     ])?;
+
     for (batch, _) in batches {
         let start = links.targets.len();
         let values = column_at(batch, reference.column, CONTEXT)?;
@@ -229,6 +236,7 @@ fn links(
                 None => links.impossible.push(start + row),
             }
         }
+
         for target in identities.compute(std::slice::from_ref(column_at(
             batch,
             reference.target,

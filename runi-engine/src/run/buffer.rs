@@ -74,9 +74,11 @@ impl RowBuffer {
             .map(|(index, position)| (*position, index))
             .collect();
         order.sort_unstable_by_key(|(position, _)| *position);
+
         let mut memory = self.memory;
         memory.sort_by_key(|buffered| buffered.position);
         let mut memory = memory.into_iter().peekable();
+
         if let Some(spool) = self.spool {
             let spool = spool.finish();
             for (position, index) in order {
@@ -96,6 +98,7 @@ impl RowBuffer {
                 })?;
             }
         }
+
         memory.try_for_each(take)
     }
 }

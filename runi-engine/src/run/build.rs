@@ -152,6 +152,7 @@ pub(crate) fn build(
     for tree in 0..builder.compiled.layout.trees.len() {
         builder.tree(tree)?;
     }
+
     let Builder {
         mut compiled,
         schemas,
@@ -168,6 +169,7 @@ pub(crate) fn build(
                 .push(ReferenceCollector::new(column, schema)?);
         }
     }
+
     choose_feeds(&compiled, context, workers)?;
     Ok(compiled)
 }
@@ -231,6 +233,7 @@ impl Builder<'_> {
             NodeKind::Rows(rows) => self.rows(node, rows)?,
             NodeKind::Query(query) => self.query(node, query)?,
         };
+
         if let Some(binding) = &node.contract {
             let name = format!("{}:contract", node.name);
             contract = Some(self.contract(
@@ -242,6 +245,7 @@ impl Builder<'_> {
                 &node.sensitive,
             )?);
         }
+
         let checks = self.checks(node, &schema)?;
         let mut sinks = Vec::new();
         for (index, sink) in pipeline.sinks.iter().enumerate() {
@@ -249,6 +253,7 @@ impl Builder<'_> {
                 sinks.push(self.sink(index, sink, &schema, &node.sensitive)?);
             }
         }
+
         self.schemas.insert(id, schema);
         Ok(NodeStage {
             id,
@@ -275,11 +280,13 @@ impl Builder<'_> {
             .sources
             .remove(&node.id)
             .ok_or_else(|| missing("a source"))?;
+
         // Assume 10 bytes per cell. Joins only need a rough estimate.
         let (_, bytes) = reader.position();
         let rows = rows.unwrap_or(bytes / (10 * schema.fields().len().max(1) as u64));
         self.row_estimates
             .insert(node.id, usize::try_from(rows).unwrap_or(usize::MAX));
+
         self.compiled.inputs.push(TreeInput::Source(reader));
         let contract = match &source.contract {
             Some(binding) => {
@@ -305,6 +312,7 @@ impl Builder<'_> {
             }
             None => None,
         };
+
         let meter = match &contract {
             Some(contract) => Arc::clone(&contract.stage.meter),
             None => Arc::new(Meter::new(
@@ -336,6 +344,7 @@ impl Builder<'_> {
                 .into_iter()
                 .flat_map(|input| input.sensitive.iter().cloned()),
         );
+
         let step = StepStage::compile(
             &node.name,
             StageKind::Rows,
@@ -344,6 +353,7 @@ impl Builder<'_> {
             &sensitive,
             self.context,
         )?;
+
         let estimate = self.row_estimates.get(&rows.input).copied().unwrap_or(0);
         self.row_estimates.insert(node.id, estimate);
         Ok(CompiledNode {
@@ -361,6 +371,7 @@ impl Builder<'_> {
             .map(|floor| format!("groups with fewer than {} `{}`", floor.size, floor.of))
             .collect();
         let meter = Arc::new(Meter::new(&node.name, StageKind::Query, floor, Vec::new()));
+
         let mut tables: Vec<(String, Arc<dyn TableProvider>)> = Vec::new();
         for (name, view) in &query.views {
             let schema = self.schemas.get(view).ok_or_else(|| missing("a view"))?;
@@ -374,6 +385,7 @@ impl Builder<'_> {
                 Arc::new(feed.table(name, self.workers, self.row_estimates.get(view).copied())),
             ));
         }
+
         let plan = QueryPlan::new(self.session, &node.name, query, &tables)?;
         let remote = self.context.remote(&node.name);
         for (at, (name, view)) in query.views.iter().enumerate() {
@@ -391,6 +403,7 @@ impl Builder<'_> {
                 feed.read_by(&meter);
             }
         }
+
         let largest = query
             .views
             .iter()
@@ -399,6 +412,7 @@ impl Builder<'_> {
             .copied()
             .unwrap_or(0);
         self.row_estimates.insert(node.id, largest);
+
         let schema = plan.schema();
         let step = if query.then.is_empty() {
             None
@@ -419,6 +433,7 @@ impl Builder<'_> {
                 self.context,
             )?)
         };
+
         self.compiled.inputs.push(match remote {
             Some(remote) => TreeInput::RemoteQuery(Box::new(RemoteQuery::new(
                 remote,
@@ -447,6 +462,7 @@ impl Builder<'_> {
         if conditions.is_empty() {
             return Ok(None);
         }
+
         let step = conditions_step(
             node.id,
             conditions,
@@ -495,6 +511,7 @@ impl Builder<'_> {
                     .or_insert_with(|| (Arc::new(OnceLock::new()), source));
                 Some((Arc::clone(&entry.0), available))
             };
+
         let stage = ContractStage::compile(
             name,
             kind,
@@ -536,6 +553,7 @@ impl Builder<'_> {
             .as_ref()
             .map_or("", |binding| &binding.contract.name);
         let mask = MaskPlan::compile(contract, &sink.columns, &schema, &self.context.mask_keys)?;
+
         let name = format!("sink:{}", sink.name);
         let contract = match &sink.contract {
             None => None,
@@ -550,6 +568,7 @@ impl Builder<'_> {
                 sensitive,
             )?),
         };
+
         let route = match &sink.route {
             Route::All | Route::Invalid => CompiledRoute::All,
             Route::Otherwise => CompiledRoute::Otherwise,
@@ -561,6 +580,7 @@ impl Builder<'_> {
             Some(contract) => Arc::clone(&contract.stage.meter),
             None => Arc::new(Meter::new(name, StageKind::Sink, Vec::new(), Vec::new())),
         };
+
         let delete = sink
             .mode
             .delete()
@@ -568,6 +588,7 @@ impl Builder<'_> {
             .transpose()?;
         let unstorable = Unstorable::of(&sink.location, &sink.columns, &schema);
         let sensitive = sensitive.iter().cloned().collect();
+
         let started_at = self.context.evaluation.clock.0.timestamp_micros();
         let values = [
             ScalarValue::Utf8View(Some(self.context.run_id.clone())),
@@ -579,6 +600,7 @@ impl Builder<'_> {
             .zip(values)
             .filter(|_| sink.metadata)
             .collect();
+
         self.compiled
             .data_sinks
             .push((index, written_schema(sink), meter.span().clone()));
@@ -666,6 +688,7 @@ fn choose_feeds(
             .trees
             .iter()
             .any(|other| other.waits_for.contains(&tree));
+
         if feed.reads == 0 {
             continue;
         }

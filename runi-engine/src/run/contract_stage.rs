@@ -98,6 +98,7 @@ impl ContractStage {
             .iter()
             .map(|info| (info.name(), info.title.clone(), info.on_fail))
             .collect();
+
         let mut keys = Vec::new();
         // All keys of a contract share the memory.
         let budget = (keys::BUDGET / rules.keys().count().max(1)).max(1 << 20);
@@ -108,6 +109,7 @@ impl ContractStage {
                 duplicates: OnceLock::new(),
             });
         }
+
         let mut self_references = Vec::new();
         let references = rules
             .references()
@@ -131,6 +133,7 @@ impl ContractStage {
                 })
             })
             .collect();
+
         let freshness = binding
             .contract
             .freshness
@@ -317,15 +320,18 @@ impl ContractStage {
             self.pass(rows)?;
             return Ok(rows.clone());
         }
+
         for (rule, count) in verdicts.counts().into_iter().enumerate() {
             if count > 0 {
                 self.meter.add_violations(rule, count);
             }
         }
+
         let failed = verdicts.rows_with(&self.fail);
         if let Some(row) = failed.set_indices().next() {
             return Err(self.failure(rows, verdicts, row));
         }
+
         let invalid = verdicts.rows_with(&self.invalidating);
         let new = match &self.repeated {
             Some(repeated) => &invalid & &!&repeated.rows(&rows.batch)?,
@@ -359,6 +365,7 @@ impl ContractStage {
                 &self.sensitive,
             )?;
         }
+
         let passed = rows
             .filter(&!&invalid)
             .map_err(EngineError::engine("cannot filter rows"))?;
@@ -391,6 +398,7 @@ impl ContractStage {
             .find(|rule| self.fail.contains(*rule))
             .and_then(|rule| self.rules.rules().get(rule));
         let title = rule.map_or_else(String::new, |info| info.title.clone());
+
         // An alert would show whose value breaks the rule.
         let position = rows
             .origin
@@ -404,6 +412,7 @@ impl ContractStage {
                     origin.chunk.raw.number(record)
                 )
             });
+
         let contract = &self.binding.contract.name;
         EngineError::RuleFailed {
             stage: self.meter.name().to_owned(),

@@ -54,6 +54,7 @@ impl Executor {
                     .map_err(|_| stopped())?;
             }
         }
+
         for (slot, batches) in out
             .sinks
             .into_iter()
@@ -69,6 +70,7 @@ impl Executor {
                     .map_err(|_| stopped())?;
             }
         }
+
         for (node, batches) in out.feeds.into_iter().enumerate() {
             if !batches.is_empty()
                 && let Some(feed) = self.feeds.get(&NodeId(node as u32))
@@ -85,6 +87,7 @@ impl Executor {
         if !has_barrier || self.context.check()? {
             return Ok(());
         }
+
         let (sender, mut receiver) = mpsc::channel::<Output>(2);
         let (executor, span) = (Arc::clone(self), self.span(tree));
         let work = tokio::task::spawn_blocking(move || {
@@ -102,6 +105,7 @@ impl Executor {
                 },
             )
         });
+
         let mut order: u64 = 0;
         while let Some(out) = receiver.recv().await {
             // This order is higher than that of all rows that did not have to wait.
@@ -115,6 +119,7 @@ impl Executor {
             .await?;
             order += 1;
         }
+
         work.await.unwrap_or_else(|error| Err(aborted(error)))
     }
 }

@@ -91,6 +91,7 @@ impl Executor {
             reference_sets,
             data_sinks,
         } = compiled;
+
         let slot_tree = data_sinks
             .iter()
             .map(|(index, ..)| {
@@ -102,6 +103,7 @@ impl Executor {
                     .unwrap_or(0)
             })
             .collect();
+
         let executor = Self {
             done: trees.iter().map(|_| watch::channel(false).0).collect(),
             backlogs: trees.iter().map(|_| Arc::default()).collect(),
@@ -179,11 +181,13 @@ impl Executor {
                 lock(sender).take();
             }
         }
+
         for (node, feed) in &self.feeds {
             if self.layout.tree_of.get(node.index()) == Some(&tree) {
                 result = result.and(feed.close());
             }
         }
+
         for (_, view) in self
             .root(tree)
             .map(|root| self.views(root))
@@ -193,6 +197,7 @@ impl Executor {
                 feed.stop_reading();
             }
         }
+
         if let Some(done) = self.done.get(tree) {
             done.send_replace(true);
         }
@@ -209,6 +214,7 @@ impl Executor {
         {
             self.wait(*other).await;
         }
+
         match input {
             TreeInput::Source(reader) => self.run_source(tree, reader).await,
             TreeInput::Query(plan) => {
@@ -260,14 +266,17 @@ impl Executor {
         {
             reader.check_unchanged()?;
         }
+
         let reader = result?;
         if self.context.check()? {
             return Ok(());
         }
+
         let files = reader.finish()?;
         lock(&self.late_drift).extend(reader.late_drift().into_iter().map(|drift| (root, drift)));
         super::spans::record_bytes(&self.span(tree), files.iter().map(|file| file.bytes).sum());
         lock(&self.inputs).push((root, files));
+
         self.flush(tree).await?;
         self.publish_references(tree);
         Ok(())
@@ -340,6 +349,7 @@ impl Executor {
         let Some(backlog) = self.backlogs.get(tree) else {
             return Ok(());
         };
+
         while !self.context.check()? {
             let Some(mut piece) = reader.next()? else {
                 break;
@@ -363,6 +373,7 @@ impl Executor {
                     &self.context,
                     &mut out,
                 )?;
+
                 first += rows.len();
                 self.progress.advance(records, reader.position());
                 self.deliver(tree, worker, Some(seq), seq, out).await?;
@@ -372,6 +383,7 @@ impl Executor {
                     return Ok(());
                 }
             }
+
             for sender in self.sinks_of(tree) {
                 sender
                     .send(ToSink::EndOfPiece(seq))
@@ -397,6 +409,7 @@ impl Executor {
                 self.wait(*producer).await;
             }
         }
+
         // With long rows, the operators collect fewer of them.
         let mut row_bytes = 0;
         for (_, view) in self.views(root) {
@@ -407,6 +420,7 @@ impl Executor {
         if self.context.check()? {
             return Ok(());
         }
+
         let streams = start(row_bytes)?;
         let arrival = Arc::new(AtomicU64::new(0));
         let mut workers = JoinSet::new();
@@ -444,6 +458,7 @@ impl Executor {
             };
             workers.spawn(work.instrument(self.span(tree)));
         }
+
         join(workers).await?;
         if let Some(stage) = self
             .trees

@@ -224,6 +224,7 @@ impl ExecutionPlan for FeedExec {
     ) -> DfResult<SendableRecordBatchStream> {
         let projection = self.projection.clone();
         let rows = context.session_config().batch_size();
+
         // Operators that collect rows need memory for whole batches, so long rows come in small ones.
         let project = move |batch: DfResult<RecordBatch>| {
             let batch = batch.and_then(|batch| match &projection {
@@ -239,6 +240,7 @@ impl ExecutionPlan for FeedExec {
             };
             futures::stream::iter(parts.into_iter().map(|part| Ok(compact(part?)?)))
         };
+
         let input = self.input.get().ok_or_else(|| {
             DataFusionError::Internal("a feed was read before it was connected".to_owned())
         })?;

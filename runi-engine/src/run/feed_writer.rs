@@ -126,6 +126,7 @@ impl FeedWriter {
             for reader in lock(&self.readers).iter() {
                 reader.add_consumed(batch.num_rows());
             }
+
             let sender = {
                 let mut target = lock(&self.target);
                 match &mut *target {
@@ -139,6 +140,7 @@ impl FeedWriter {
                     Target::Undecided | Target::Closed => None,
                 }
             };
+
             if let Some(sender) = sender {
                 // A closed channel means that the reader needs no more rows.
                 let _ = sender.send(batch).await;

@@ -61,6 +61,7 @@ pub(crate) fn open_sinks(
         let Some(sink) = pipeline.sinks.get(*index) else {
             continue;
         };
+
         let spec = SinkSpec::of(
             sink,
             Arc::clone(schema),
@@ -74,6 +75,7 @@ pub(crate) fn open_sinks(
             claims: context.claims.clone(),
             ..spec
         };
+
         let mut output = span.in_scope(|| context.connectors.write(&spec))?;
         if let Some(replaced) = context
             .stream
@@ -84,6 +86,7 @@ pub(crate) fn open_sinks(
         }
         open.push((&sink.name, output, span));
     }
+
     open.into_iter()
         .map(|(name, sink, span)| SinkWriter::start(name, sink, span.clone()))
         .collect()
@@ -131,6 +134,7 @@ pub(crate) fn finish(
             .iter()
             .map(|(id, drift)| drift_record(pipeline, *id, drift)),
     );
+
     // If a writer fails, the workers also fail, but only the error of the writer contains the reason.
     let (staged, quarantined) = match (result, staged, quarantined) {
         (Err(EngineError::Interrupted), _, _) => return Err(EngineError::Interrupted),
@@ -140,6 +144,7 @@ pub(crate) fn finish(
         }
         (Ok(()), Ok(staged), Ok(quarantined)) => (staged, quarantined),
     };
+
     check_row_counts(record)?;
     record.verdicts = verdicts(pipeline, &node_counts(pipeline, executor))?;
     record
@@ -147,10 +152,12 @@ pub(crate) fn finish(
         .extend(freshness(pipeline, context, executor));
     let counts = move_positions(pipeline, context, executor, record)?;
     context.check()?;
+
     if let Some(stream) = &context.stream {
         let outputs = staged.into_iter().chain(quarantined).collect();
         return publish_stream_batch(pipeline, stream, outputs, context, record, journal);
     }
+
     let holds = !record.has_failed_checks();
     let mut batch = if record.replayed.is_empty() {
         batch(pipeline, context, &record.inputs)?
@@ -168,6 +175,7 @@ pub(crate) fn finish(
             journal,
         );
     }
+
     let has_rows = staged
         .iter()
         .chain(&quarantined)
@@ -184,6 +192,7 @@ pub(crate) fn finish(
     };
     batch.position = context.start.as_ref().map(change).transpose()?;
     record.batch.clone_from(&batch.identity);
+
     let mut outputs: Vec<_> = staged.into_iter().chain(quarantined).collect();
     if has_previous && !context.anew {
         outputs = without_repeated(outputs, pipeline, context, record)?;
@@ -220,8 +229,10 @@ fn publish(
     if outputs.is_empty() {
         return Ok(());
     }
+
     refuse_inputs(&outputs, pipeline, &record.inputs, context)?;
     refuse_same_table(&outputs, pipeline, context)?;
+
     let now = chrono::Utc::now();
     let planned = || {
         let duration_ms =
@@ -239,9 +250,11 @@ fn publish(
         record: planned(),
         alerts: pipeline.alerts.clone(),
     });
+
     let (outcome, written) =
         runi_io::commit::publish(&context.root, &context.connectors, outputs, batch, running)?;
     *journal = Some(written);
+
     let refused = outcome.error(record).map(EngineError::from);
     let Outcome { written, unwritten } = outcome;
     record.outputs = written;
@@ -289,6 +302,7 @@ fn refuse_same_table(
         else {
             continue;
         };
+
         let location = context.connectors.written(&sink.location);
         let in_file = location.database_file().and_then(|file| {
             let path = context.root.join(file);
@@ -299,6 +313,7 @@ fn refuse_same_table(
                 .or_else(|| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)))?;
             Some(real.join(location.path.rsplit_once('/')?.1))
         });
+
         if let Some(other) = tables.insert(in_file.unwrap_or_else(|| output.published().path), name)
         {
             return Err(EngineError::sink(
@@ -347,6 +362,7 @@ fn without_repeated(
             .canonicalize()
             .map_err(EngineError::io("read", &context.root))?,
     );
+
     let mut rest = Vec::new();
     for (name, output) in outputs {
         let path = display_path(&root, &output.published().path);
@@ -369,6 +385,7 @@ fn without_repeated(
             rest.push((name, output));
         }
     }
+
     Ok(rest)
 }
 
@@ -380,6 +397,7 @@ fn move_positions(
     record: &mut RunRecord,
 ) -> Result<BTreeMap<String, Counts>, EngineError> {
     const DAY: i64 = 86_400_000;
+
     let mut counts = BTreeMap::new();
     for stage in executor
         .trees
@@ -404,12 +422,14 @@ fn move_positions(
         else {
             continue;
         };
+
         let position_name = position_name(name, since);
         let before = context
             .start
             .as_ref()
             .and_then(|start| start.read.read.values.get(&position_name));
         counts.insert(position_name.clone(), lock(greatest).counts);
+
         // A day is enough for all time zones.
         match lock(greatest).position(context.evaluation.clock.0.timestamp_millis() + DAY)? {
             Some((position, true)) => {
@@ -429,6 +449,7 @@ fn move_positions(
                 .insert(position_name, before.cloned().unwrap_or_default()),
         };
     }
+
     Ok(counts)
 }
 
@@ -484,6 +505,7 @@ fn freshness(pipeline: &Pipeline, context: &RunContext, executor: &Executor) -> 
                 .stream
                 .as_ref()
                 .is_some_and(|stream| stream.has_source(stage.id));
+
             let age = contract
                 .age(context)
                 .filter(|age| !is_stream || age.observed_ms.is_some())?;
@@ -496,6 +518,7 @@ fn freshness(pipeline: &Pipeline, context: &RunContext, executor: &Executor) -> 
             let is_sensitive = pipeline.nodes.iter().any(|node| {
                 node.id == stage.id && node.sensitive.iter().any(|name| Some(&**name) == column)
             });
+
             let observed = match age.observed_ms {
                 // The age would show the newest value.
                 Some(_) if is_sensitive => {
@@ -509,6 +532,7 @@ fn freshness(pipeline: &Pipeline, context: &RunContext, executor: &Executor) -> 
                 ),
                 None => "no row has a value".to_owned(),
             };
+
             Some(VerdictRecord {
                 kind: "freshness".to_owned(),
                 title: format!(
@@ -537,6 +561,7 @@ fn fail(
         code: error.code().to_owned(),
         message: error.to_string(),
     });
+
     // If a source has changed, its rows may be incomplete. A stream reads the same records again.
     let reasons = if matches!(error, EngineError::Storage(StorageError::Changed { .. }))
         || context.stream.is_some()
@@ -545,6 +570,7 @@ fn fail(
     } else {
         with_rows(quarantined)
     };
+
     match publish(
         pipeline,
         reasons,
@@ -591,6 +617,7 @@ fn publish_stream_batch(
     stream.count_once(record);
     let (outputs, batch) = stream.decide(outputs, unknown_batch(pipeline, context), context)?;
     (record.batch, record.stream) = (batch.identity.clone(), Some(stream.record.clone()));
+
     let published = publish(
         pipeline,
         outputs,
@@ -600,6 +627,7 @@ fn publish_stream_batch(
         record,
         journal,
     );
+
     record
         .outputs
         .retain(|output| output.name != super::stream::POSITION);

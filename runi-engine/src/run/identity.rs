@@ -46,6 +46,7 @@ pub(crate) fn identity(
     if !sources.all(|(node, _)| inputs.iter().any(|input| input.name == node.name)) {
         return Ok(None);
     }
+
     let mut written = last.update(root)?;
     let rewrites = Rewrites::load(root)?;
     // An input that has only lost the rows of a person is still the same.
@@ -65,8 +66,10 @@ pub(crate) fn identity(
             ..input.clone()
         }
     };
+
     let inputs = &inputs.iter().map(original).collect::<Vec<_>>();
     add_partition_files(&mut written.by_path, inputs);
+
     let (mut read, mut scenarios) = (Vec::new(), vec![scenario_digest(pipeline)]);
     for input in inputs {
         let path = place(pipeline, input);
@@ -80,6 +83,7 @@ pub(crate) fn identity(
         scenarios.extend(writer.map(|batch| batch.scenario.clone()));
     }
     read.sort_unstable();
+
     // A plugin is part of the scenario. If it changes, the same inputs must not add their rows again.
     let variables: Vec<_> = pipeline
         .variables
@@ -102,6 +106,7 @@ pub(crate) fn unknown_batch(pipeline: &Pipeline, context: &RunContext) -> Batch 
             .filter(is_keyed)
             .any(|column| sink.mode.key().contains(&column.name))
     });
+
     Batch {
         series: series(&context.project, pipeline),
         is_only: pipeline.during.is_some(),
@@ -145,10 +150,12 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
     let mut take = |binding: &mut Option<Arc<ContractBinding>>| {
         contracts.push(binding.take().map(|binding| binding.hash.clone()))
     };
+
     let mut pipeline = pipeline.clone();
     for plugin in pipeline.plugins_mut().map(Arc::make_mut) {
         (plugin.limits, plugin.hosts) = (PluginLimits::default(), Vec::new());
     }
+
     let (mut nodes, mut sinks) = (pipeline.nodes, pipeline.sinks);
     for node in &mut nodes {
         node.origin = Origin::default();
@@ -165,12 +172,14 @@ pub fn scenario_digest(pipeline: &Pipeline) -> String {
             NodeKind::Rows(_) | NodeKind::Query(_) => {}
         }
     }
+
     for sink in &mut sinks {
         sink.origin = Origin::default();
         sink.deletion_vectors = false;
         sink.time_travel = None;
         take(&mut sink.contract);
     }
+
     let checks: Vec<_> = pipeline
         .checks
         .iter()
@@ -199,6 +208,7 @@ pub(crate) fn add_partition_files(
             by_directory.entry(directory).or_default().push(input);
         }
     }
+
     for (directory, files) in by_directory {
         let found = directory_digest(
             directory,

@@ -42,10 +42,12 @@ impl Executor {
         else {
             return Ok(reader);
         };
+
         if reader.has_unique_keys() {
             contract.finish_keys()?;
             return Ok(reader);
         }
+
         let Some(NodeKind::Source(source)) =
             self.pipeline.nodes.get(root.index()).map(|node| &node.kind)
         else {
@@ -55,6 +57,7 @@ impl Executor {
         if self.context.stream.is_some() && source.only_new {
             return Ok(reader);
         }
+
         let (_, total) = reader.position();
         let is_small = total <= self.buffer_bytes;
         if is_small && let Some(held) = self.hold(tree, &reader).await? {
@@ -71,12 +74,14 @@ impl Executor {
                 pieces: Mutex::new(held),
             }));
         }
+
         let columns = if contract.keeps_first() {
             contract.binding.contract.clone()
         } else {
             keys_only(&contract.binding.contract)
         };
         let keys = self.open_again(root, source, &columns)?;
+
         let mut workers = JoinSet::new();
         for _ in 0..self.workers {
             let (executor, keys) = (Arc::clone(self), Arc::clone(&keys));
@@ -107,11 +112,13 @@ impl Executor {
             };
             workers.spawn(work.instrument(self.span(tree)));
         }
+
         join(workers).await?;
         contract.finish_keys()?;
         if !is_small {
             return Ok(reader);
         }
+
         // Some rows of the first reader are lost.
         let again = self.open_again(root, source, &contract.binding.contract)?;
         reader.check_unchanged()?;
@@ -131,6 +138,7 @@ impl Executor {
             self.context.read_before(source),
         );
         let root = &*self.context.root;
+
         let spec = SourceSpec {
             name,
             location: &source.location,
@@ -157,6 +165,7 @@ impl Executor {
     ) -> Result<Option<VecDeque<HeldPiece>>, EngineError> {
         let most = usize::try_from(self.buffer_bytes.saturating_mul(2)).unwrap_or(usize::MAX);
         let held: Arc<Mutex<HeldRows>> = Arc::default();
+
         let mut workers = JoinSet::new();
         for _ in 0..self.workers {
             let (executor, reader, held) =
@@ -187,6 +196,7 @@ impl Executor {
             };
             workers.spawn(work.instrument(self.span(tree)));
         }
+
         join(workers).await?;
         let held = std::mem::take(&mut *lock(&held));
         Ok((held.bytes() <= most).then(|| held.pieces.into_values().collect()))

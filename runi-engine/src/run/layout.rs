@@ -45,6 +45,7 @@ impl PipelineLayout {
                 tree.nodes.push(node.id);
             }
         }
+
         let mut layout = Self { trees, tree_of };
         for tree in 0..layout.trees.len() {
             let waits_for = layout
@@ -64,6 +65,7 @@ impl PipelineLayout {
         let Some(layout) = self.trees.get(tree) else {
             return Vec::new();
         };
+
         let mut contracts = Vec::new();
         for id in &layout.nodes {
             let Some(node) = pipeline.nodes.get(id.index()) else {
@@ -81,6 +83,7 @@ impl PipelineLayout {
                     .filter_map(|s| s.contract.as_ref()),
             );
         }
+
         let mut trees: Vec<usize> = contracts
             .iter()
             .flat_map(|binding| &binding.contract.references)

@@ -175,6 +175,7 @@ impl Meter {
                 rows: load(&rule.rows),
             })
             .collect();
+
         let malformed = load(&self.malformed);
         if malformed > 0 {
             let title = "the record can be parsed".to_owned();
@@ -194,6 +195,7 @@ impl Meter {
                 rows: load(rows),
             });
         }
+
         let repeated = ClauseCount {
             clause: "quarantined by an earlier batch".to_owned(),
             rows: load(&self.repeated),
@@ -206,6 +208,7 @@ impl Meter {
             clause: clause.clone(),
             rows: load(rows),
         });
+
         StageRecord {
             name: self.name.clone(),
             kind: self.kind,

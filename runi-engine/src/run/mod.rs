@@ -197,6 +197,7 @@ fn run_batch(
     let mut record = new_record(pipeline, options, clock);
     let span = spans::run(&record);
     let _inside = span.enter();
+
     let (mut journal, examples) = (None, Arc::<Examples>::default());
     let result = timeout::limited(pipeline.timeout, options, |options| {
         let stream = stream?;
@@ -218,6 +219,7 @@ fn run_batch(
                 &mut journal,
             )
         };
+
         match run(true) {
             // A run only finds out at its end that it cannot repeat a batch, so it starts again without this batch.
             Err(EngineError::RecordsGone { .. })
@@ -228,6 +230,7 @@ fn run_batch(
             result => result,
         }
     });
+
     record.status = match &result {
         Ok(()) if !record.has_failed_checks() => RunStatus::Succeeded,
         Err(EngineError::Interrupted) => RunStatus::Interrupted,
@@ -240,9 +243,11 @@ fn run_batch(
         code: error.code().to_owned(),
         message: error.to_string(),
     });
+
     record.finished_at = runi_io::run_log::rfc3339(RunClock::now().0);
     record.duration_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
     spans::record_outcome(&span, &record);
+
     // Waiting is not a failure that anybody has to know.
     let is_waiting =
         options.waits && matches!(error, Some(EngineError::Storage(StorageError::Busy { .. })));
@@ -257,6 +262,7 @@ fn run_batch(
     } else {
         None
     };
+
     // If the log is not complete, keep the journal. Then the next run completes the log, and sends alerts that are not logged.
     if let Some(journal) = journal.filter(|_| log_error.is_none()) {
         journal.remove();
@@ -302,11 +308,13 @@ fn attempt(
         Some(start) => &*since::with_positions(pipeline, start)?,
         None => pipeline,
     };
+
     let mask_keys = crate::mask::keys::mask_keys(pipeline, &options.secrets, &options.root)?;
     let spools = runi_io::temp::TempDirectory::create(&options.root)?;
     let privacy = Arc::new(SourcePrivacy::new(pipeline));
     let plugins = PluginCalls::new(!privacy.has_any_sensitive());
     let evaluation = Evaluation::new(clock, options.memory_limit).with_plugins(plugins);
+
     let context = Arc::new(RunContext {
         needed_rows: needed_rows(pipeline, &evaluation),
         connectors: if options.recorded {
@@ -335,12 +343,14 @@ fn attempt(
         interrupt: Arc::clone(&options.interrupt),
         failed: AtomicBool::new(false),
     });
+
     let read = ReadOptions::default();
     let sources = build::open_sources(pipeline, &context, &read)?;
     let workers = options.workers.unwrap_or_else(|| workers_for(&sources));
     let session = query_session(&context, options, &read, workers)?;
     record.drift = finish::drift_records(pipeline, &sources);
     record.drift.extend(gap_record(pipeline, &context));
+
     let compiled = build::build(pipeline, &context, &session, sources, workers)?;
     let writers = finish::open_sinks(pipeline, &context, &compiled)?;
     let quarantine = QuarantineWriter::start(pipeline, &context)?;
@@ -348,6 +358,7 @@ fn attempt(
         .stream
         .iter()
         .try_for_each(|stream| stream.quarantine(pipeline, &context, &quarantine))?;
+
     let senders = Senders {
         sinks: writers.iter().map(SinkWriter::sender).collect(),
         quarantine: quarantine.sender(),
@@ -362,6 +373,7 @@ fn attempt(
     };
     let (executor, inputs) = Executor::new(compiled, senders, settings);
     let executor = Arc::new(executor);
+
     // Use separate threads even for a single worker, so that this thread can abandon them after a signal.
     let runtime = start_workers(workers)?;
     let (overdue, is_done) = watch_signals(&options.interrupt)?;
@@ -372,6 +384,7 @@ fn attempt(
         }
     });
     is_done.store(true, Relaxed);
+
     // The optimizer ignores the errors of constants.
     let result = result.and_then(|()| Ok(context.evaluation.check_plugins()?));
     match result {
@@ -382,6 +395,7 @@ fn attempt(
         }
         _ => drop(runtime),
     }
+
     let written = finish::Written::new(writers, quarantine);
     if let Some(turn) = &options.turn {
         turn.wait()?;
@@ -448,6 +462,7 @@ fn watch_signals(
     interrupt: &Arc<AtomicBool>,
 ) -> Result<(Arc<Notify>, Arc<AtomicBool>), EngineError> {
     let (overdue, is_done) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
+
     let watch = {
         let (interrupt, overdue, is_done) = (
             Arc::clone(interrupt),
@@ -467,6 +482,7 @@ fn watch_signals(
             }
         }
     };
+
     std::thread::Builder::new()
         .name("signals".to_owned())
         .spawn(watch)

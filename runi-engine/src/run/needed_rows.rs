@@ -34,6 +34,7 @@ pub(super) fn needed_rows(
             DataFusionEngine::shared().comparisons(condition, &schema, &step.bindings, evaluation),
         ))
     };
+
     pipeline.nodes.iter().filter_map(of_source).collect()
 }
 
@@ -47,6 +48,7 @@ fn only_step<'p>(pipeline: &'p Pipeline, id: NodeId, contract: &Contract) -> Opt
         };
         node.contract.iter().chain(of_source)
     };
+
     let is_measured = contract.freshness.is_some()
         || !pipeline.quality.is_empty()
         || !pipeline.asserts.is_empty();
@@ -64,9 +66,11 @@ fn only_step<'p>(pipeline: &'p Pipeline, id: NodeId, contract: &Contract) -> Opt
     let is_referenced = bindings
         .flat_map(|binding| &binding.contract.references)
         .any(|reference| reference.contract == contract.name);
+
     if is_measured || is_written || is_checked || is_referenced {
         return None;
     }
+
     let mut readers = pipeline.nodes.iter().filter(|node| match &node.kind {
         NodeKind::Source(_) => false,
         NodeKind::Rows(rows) => rows.input == id,

@@ -142,6 +142,7 @@ impl Start {
         {
             return Ok(None);
         }
+
         let tables = pipeline
             .sinks
             .iter()
@@ -149,6 +150,7 @@ impl Start {
         let mut tables = tables
             .map(|sink| Ok((sink, stored(pipeline, sink, options)?)))
             .collect::<Result<Vec<Table<'_>>, EngineError>>()?;
+
         // What a table held before its last batch is gone, so a scenario that reads it cannot go back.
         let can_go_back = repeats && !pipeline.sources().any(|(_, source)| source.previous);
         let accepts_gaps = options.stream.accepts_gaps;
@@ -159,6 +161,7 @@ impl Start {
                 why: "the scenario is no longer a stream".to_owned(),
             });
         }
+
         let (mut read, mut inputs, mut searched, mut ahead) =
             (Read::default(), None, BTreeSet::new(), Vec::new());
         let number = tables
@@ -179,6 +182,7 @@ impl Start {
                 });
             }
         }
+
         ahead.sort_by_key(|ahead| !ahead.loses_rows);
         let replaced = ahead
             .iter()
@@ -187,6 +191,7 @@ impl Start {
             .collect();
         let read = ReadBefore::new(read, replaced, SourcePrivacy::new(pipeline), &options.root);
         let inputs = inputs.filter(|_| ahead.is_empty());
+
         Ok(Some(Self {
             read,
             id,
@@ -244,6 +249,7 @@ impl Start {
             }
         };
         let searched: BTreeSet<String> = record.inputs.iter().filter(by_column).map(name).collect();
+
         let slug = &pipeline.slug;
         if let Some((ahead, missing)) = self
             .ahead
@@ -264,6 +270,7 @@ impl Start {
                 what,
             });
         }
+
         if let Some(input) = record
             .inputs
             .iter()
@@ -279,12 +286,14 @@ impl Start {
                 message,
             }));
         }
+
         let inputs = batch.map(|batch| batch.inputs.clone());
         // Without a new position, the next run would meet the same gap.
         let is_settled = self.ahead.is_empty() && self.is_later() && !self.accepts_gaps;
         let has_nothing_new = added.files.is_empty() && added.values.is_empty() && is_settled;
         let is_idle = has_nothing_new && !has_rows;
         let is_same = is_idle || has_nothing_new && inputs.is_some() && inputs == self.inputs;
+
         let next = if is_same {
             None
         } else {
@@ -308,6 +317,7 @@ impl Start {
                 .to_new()?,
             )
         };
+
         let refilled = pipeline
             .sinks
             .iter()
@@ -343,6 +353,7 @@ impl Start {
         if let Some(name) = files.next().or(batch.searched.difference(searched).next()) {
             return Some(format!("the rows from `{name}`"));
         }
+
         let has_fewer = |name: &String| {
             let repeated = counts
                 .get(name)
@@ -356,6 +367,7 @@ impl Start {
                 .zip(repeated)
                 .any(|(before, now)| now < *before)
         };
+
         let (name, value) = batch.added.values.iter().find(|(name, _)| {
             !added.values.contains_key(*name) || *loses_rows && has_fewer(name)
         })?;
@@ -382,6 +394,7 @@ impl Start {
                 .skip(server)
                 .eq(place(pipeline, input).split('/').skip(server))
         };
+
         let has_position = self
             .read
             .read
@@ -403,6 +416,7 @@ impl Start {
         added
             .values
             .retain(|name, value| self.read.read.values.get(name) != Some(value));
+
         for input in record
             .inputs
             .iter()
@@ -455,6 +469,7 @@ pub(super) fn agree(
     {
         tables.retain(|(sink, _)| sink.route != Route::Invalid);
     }
+
     if accepts_gaps && common(tables, can_go_back).is_none() {
         let furthest = tables
             .iter()
@@ -462,6 +477,7 @@ pub(super) fn agree(
             .map(|(_, position)| position.id);
         tables.retain(|(_, position)| Some(position.id) == furthest);
     }
+
     let id = common(tables, can_go_back).ok_or_else(|| differing(tables))?;
     // Without a position, a quarantine may still have the rows of failed runs.
     let counts =

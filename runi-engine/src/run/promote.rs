@@ -62,6 +62,7 @@ impl Promotion<'_> {
             .map(|interval| format!(" --start {interval} --end {interval} --rerun"))
             .unwrap_or_default();
         let again = format!("run it again: `runi run {name} --env {here}{during}`");
+
         if let Some(sink) = self
             .pipeline
             .sinks
@@ -74,6 +75,7 @@ impl Promotion<'_> {
             );
             return Ok(Some(why));
         }
+
         if self.run.batch.is_none()
             || identity(
                 self.pipeline,
@@ -86,6 +88,7 @@ impl Promotion<'_> {
                 "`{name}`, or what it has read, has changed since its run in `{here}`, or has other settings in `{there}`; {again}"
             )));
         }
+
         if self
             .current
             .is_some_and(|current| current.started_at > self.run.started_at)
@@ -144,6 +147,7 @@ impl Promotion<'_> {
             run_id,
             ..self.run.clone()
         };
+
         let batch = Batch {
             series: series(&options.project, self.pipeline),
             identity: record.batch.clone(),
@@ -153,6 +157,7 @@ impl Promotion<'_> {
             record: record.clone(),
             alerts: Vec::new(),
         };
+
         let (outcome, journal) = runi_io::commit::publish(
             &options.root,
             &options.connectors,
@@ -160,6 +165,7 @@ impl Promotion<'_> {
             &batch,
             Some(running),
         )?;
+
         let refused = outcome.error(&record).map(EngineError::from);
         outcome.describe(&mut record);
         RunLog::at(&options.root).append(&record)?;
@@ -186,6 +192,7 @@ impl Promotion<'_> {
             },
             ..contract_of(&sink.name, &schema)
         };
+
         let location = self.place.of(&sink.location);
         let key = options.connectors.key(&location)?;
         let written = SourceSpec {
@@ -198,6 +205,7 @@ impl Promotion<'_> {
             key: key.as_ref(),
             interrupt: &options.interrupt,
         };
+
         let changed = || {
             let why = format!(
                 "`{}` has changed since run {}; run the scenario again",
@@ -205,6 +213,7 @@ impl Promotion<'_> {
             );
             EngineError::sink(&sink.name, why)
         };
+
         let source = options
             .connectors
             .get(&location)?
@@ -212,6 +221,7 @@ impl Promotion<'_> {
         let spec = SinkSpec::of(sink, schema, &options.root, run_id, &options.interrupt)
             .with_query_engine(Arc::new(DataFusionSinkQueries));
         let mut target = options.connectors.write(&spec)?;
+
         while let Some(mut piece) = source.reader.next()? {
             while let Some(decoded) = piece.next_batch()? {
                 if options.interrupt.load(Relaxed) {
@@ -223,6 +233,7 @@ impl Promotion<'_> {
                 target.write(&decoded.rows.batch)?;
             }
         }
+
         let recorded = self
             .run
             .outputs
@@ -246,6 +257,7 @@ impl Promotion<'_> {
         if !is_unchanged {
             return Err(changed());
         }
+
         Ok(target.finish()?)
     }
 }

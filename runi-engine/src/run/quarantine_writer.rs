@@ -44,6 +44,7 @@ impl QuarantineWriter {
             context: Arc::clone(context),
             open: Vec::new(),
         };
+
         // Open the declared sinks even if they stay empty, so that each run publishes them and an invalid path fails early.
         for sink in pipeline
             .sinks
@@ -52,6 +53,7 @@ impl QuarantineWriter {
         {
             writer.open(sink)?;
         }
+
         let run = Span::current();
         let thread = std::thread::Builder::new()
             .name("quarantine".to_owned())
@@ -99,6 +101,7 @@ impl WriterThread {
             time_travel,
             ..
         } = sink;
+
         let is_flat = matches!(location.format, Format::Csv(_));
         let schema = crate::quarantine::schema_for(&location.format)?;
         let RunContext {
@@ -107,6 +110,7 @@ impl WriterThread {
             again,
             ..
         } = &*self.context;
+
         let spec = SinkSpec {
             name,
             location,
@@ -126,6 +130,7 @@ impl WriterThread {
             claims: self.context.claims.clone(),
             query_engine: None,
         };
+
         let meter = Meter::new(name, StageKind::Sink, Vec::new(), Vec::new());
         let sink = meter
             .span()
@@ -145,6 +150,7 @@ impl WriterThread {
     ) -> Result<Vec<(String, Staged)>, EngineError> {
         let mut waiting: BTreeMap<(usize, u64, usize), RecordBatch> = BTreeMap::new();
         let (mut memory, mut arrival) = (Footprint::default(), 0);
+
         while let Some(piece) = receiver.blocking_recv() {
             memory.add(&buffers(&piece.batch));
             arrival += 1;
@@ -157,9 +163,11 @@ impl WriterThread {
                 self.write(&first)?;
             }
         }
+
         for batch in waiting.into_values() {
             self.write(&batch)?;
         }
+
         let finish = |OpenSink {
                           name, sink, meter, ..
                       }: OpenSink| {
@@ -179,6 +187,7 @@ impl WriterThread {
         {
             return Ok(());
         }
+
         if self.open.is_empty() {
             let sink = crate::quarantine::default_sink(crate::quarantine::default_location(
                 &self.slug,
@@ -186,6 +195,7 @@ impl WriterThread {
             ));
             self.open(&sink)?;
         }
+
         // The rows share one copy of each title, but an output needs a copy for each row.
         for batch in divide(batch, usize::MAX) {
             for OpenSink {

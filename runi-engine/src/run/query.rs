@@ -54,6 +54,7 @@ impl QueryPlan {
             }
             None => frame.logical_plan().clone(),
         };
+
         // Even if the optimizer removes a view that cannot affect the result, its rows count as read.
         let mut reads = BTreeMap::new();
         let walked = logical.apply_with_subqueries(|plan| {
@@ -63,6 +64,7 @@ impl QueryPlan {
             Ok(TreeNodeRecursion::Continue)
         });
         walked.map_err(failed)?;
+
         let plan = session.create_operators(&logical).map_err(failed)?;
         let mut scans = BTreeMap::new();
         count_scans(&plan, 1, &mut scans);
@@ -110,6 +112,7 @@ impl QueryPlan {
             }
             MemoryLimit::Infinite | MemoryLimit::Unknown => max_rows,
         };
+
         let start = || {
             if context.session_config().batch_size() == batch_rows {
                 return execute_stream_partitioned(plan, context);
@@ -122,6 +125,7 @@ impl QueryPlan {
                 Arc::new(context.with_session_config(config)),
             )
         };
+
         let explained = |batches: SendableRecordBatchStream| {
             let stage = stage.to_owned();
             batches

@@ -32,11 +32,13 @@ pub(crate) fn track<T>(
     let _lock = lock(&options.root, "")?;
     let mut all = Rewrites::read(&options.root, "")?;
     complete(&mut all, environment, options)?;
+
     for reader in readers.iter().filter(|reader| compares_digests(reader)) {
         all.pending
             .push((reader.clone(), digests(reader, options)?));
     }
     all.write(&options.root, "")?;
+
     let changed = change();
     // The next run publishes the rest, and completes this.
     if !matches!(
@@ -69,6 +71,7 @@ fn complete(
             .into_iter()
             .filter_map(change)
             .collect();
+
         // In a cluster, the scenario sees only its own state.
         let state = reader.pipeline.cluster_state(&options.project);
         if runi_state::readable_path(&options.root, &state)?.is_dir() {
@@ -143,6 +146,7 @@ fn digests(reader: &DownstreamSource, options: &RunOptions) -> Result<Digests, E
             file.digest,
         )
     };
+
     let adds_rows = reader
         .pipeline
         .sinks
@@ -168,6 +172,7 @@ fn read(
     let Some((node, source)) = node(reader) else {
         return Ok(Vec::new());
     };
+
     let needed = needed_rows(
         &reader.pipeline,
         &Evaluation::new(RunClock::now(), options.memory_limit),
@@ -180,6 +185,7 @@ fn read(
         source.contract.as_ref().map(|binding| &binding.contract),
         &options.root,
     );
+
     drain(
         options.connectors.read(
             &SourceSpec {

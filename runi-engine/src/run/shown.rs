@@ -28,6 +28,7 @@ pub(super) fn error(error: EngineError, privacy: &SourcePrivacy) -> EngineError 
 
 fn storage_error(error: StorageError, privacy: &SourcePrivacy) -> StorageError {
     let shown = |source: &str, text: &str| privacy.shown_path(source, text).into_owned();
+
     match error {
         StorageError::BadInput {
             source_name,

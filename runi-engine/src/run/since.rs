@@ -60,6 +60,7 @@ impl Greatest {
             .ok_or_else(|| EngineError::bug(CONTEXT, format!("there is no `{}`", self.column)))?;
         let numbers = cast(column, &DataType::Int64).map_err(EngineError::engine(CONTEXT))?;
         let numbers = numbers.as_primitive::<Int64Type>();
+
         let [start, replaced] = self
             .positions
             .each_ref()
@@ -77,6 +78,7 @@ impl Greatest {
             self.counts.new[bucket] += 1;
             self.counts.repeated[bucket] += u64::from(value <= replaced);
         }
+
         // A position never goes back, also if the source has lost its newest rows.
         if let Some(greatest) = max(numbers).filter(|greatest| Some(*greatest) > start)
             && self
@@ -162,6 +164,7 @@ pub(crate) fn with_positions<'p>(
         .sinks
         .iter()
         .any(|sink| sink.mode == WriteMode::Append && sink.route != Route::Invalid);
+
     for node in &pipeline.nodes {
         if let NodeKind::Source(SourceNode {
             only_new: true,
@@ -201,9 +204,11 @@ pub(crate) fn with_positions<'p>(
             None => {}
         }
     }
+
     if known.is_empty() {
         return Ok(Cow::Borrowed(pipeline));
     }
+
     let mut pipeline = pipeline.clone();
     for (id, position, since) in known {
         let reader = pipeline
@@ -221,6 +226,7 @@ pub(crate) fn with_positions<'p>(
                 quote_name(&since.column)
             ))];
         }
+
         for (_, binding) in rows.bindings.iter_mut().filter(|(name, _)| name == SINCE) {
             if let Binding::Value { ty, text } = binding
                 && !position.is_empty()

@@ -77,6 +77,7 @@ pub(crate) fn distribute(
             CompiledRoute::Otherwise => {}
         }
     }
+
     for sink in sinks
         .iter()
         .filter(|sink| matches!(sink.route, CompiledRoute::Otherwise))
@@ -107,6 +108,7 @@ impl SinkStage {
         if rows.is_empty() {
             return Ok(());
         }
+
         let mut batch = self.project.apply(&rows.batch)?;
         if let Some(delete) = &self.delete {
             batch = with_column(
@@ -115,6 +117,7 @@ impl SinkStage {
                 Arc::new(delete.evaluate_bool(&rows.batch)?),
             )?;
         }
+
         let rows = self
             .unstorable
             .iter()
@@ -124,6 +127,7 @@ impl SinkStage {
         if rows.is_empty() {
             return Ok(());
         }
+
         match &self.contract {
             None => {
                 self.meter.add_input(rows.len());

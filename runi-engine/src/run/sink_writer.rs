@@ -95,6 +95,7 @@ fn write_all(
             ToSink::Rows { batches, .. } => write(&mut *sink, &batches)?,
             ToSink::EndOfPiece(seq) => waiting.entry(seq).or_default().is_complete = true,
         }
+
         // Later rows of the next piece do not have to wait.
         while let Some(piece) = waiting.remove(&next) {
             for (batches, _held) in piece.rows {
@@ -106,6 +107,7 @@ fn write_all(
             next += 1;
         }
     }
+
     // There are only gaps if the run has failed. Then its outputs are dropped anyway.
     Ok(sink.finish()?)
 }

@@ -53,6 +53,7 @@ pub(crate) fn stage(name: &str, kind: StageKind) -> Span {
             )
         };
     }
+
     match kind {
         StageKind::Source => counting!("source"),
         StageKind::Sink => counting!("sink"),

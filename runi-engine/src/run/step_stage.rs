@@ -42,6 +42,7 @@ impl StepStage {
             .map(|(rule, title)| (rule, title, node.on_fail))
             .collect();
         let meter = Arc::new(Meter::new(name, kind, step.clauses(), rules));
+
         let too_large = [
             TooLarge::Value(SizeLimits::in_config(&context.evaluation.options)),
             TooLarge::Pairs,
@@ -51,6 +52,7 @@ impl StepStage {
             .remote(name)
             .filter(|_| kind == StageKind::Rows)
             .map(|remote| RemoteRows::new(remote, node.clone()));
+
         Ok(Self {
             meter,
             step,
@@ -72,12 +74,14 @@ impl StepStage {
                 origin: None,
             });
         }
+
         self.meter.timed(|| {
             self.meter.add_input(rows.len());
             let output = match &self.remote {
                 Some(remote) => remote.apply(&rows, &self.output_schema())?,
                 None => self.step.apply(rows)?,
             };
+
             for (clause, count) in output.filtered {
                 self.meter.add_filtered(clause, count);
             }
@@ -87,6 +91,7 @@ impl StepStage {
             for failed in &output.failed {
                 self.quarantine(failed, out)?;
             }
+
             self.meter.add_passed(output.rows.len());
             Ok(output.rows)
         })
@@ -104,6 +109,7 @@ impl StepStage {
                 message: format!("a row violates \"{title}\", which has the policy `fail`"),
             });
         }
+
         // Functions such as `replace` can make a text large only if it has a certain part. If its row were missing, the others would tell.
         let too_large = failed
             .reasons
@@ -120,6 +126,7 @@ impl StepStage {
                 message,
             });
         }
+
         self.meter.add_quarantined(failed.rows.len());
         let every = BooleanBuffer::new_set(failed.rows.len());
         let reasons = |row: usize| failed.reasons.get(row).cloned().unwrap_or_default();

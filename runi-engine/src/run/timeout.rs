@@ -19,12 +19,14 @@ pub(super) fn limited(
     let Some(after) = timeout else {
         return run(options);
     };
+
     let (interrupt, is_late, is_done) = (
         Arc::new(AtomicBool::new(false)),
         AtomicBool::new(false),
         AtomicBool::new(false),
     );
     let mut end = Instant::now().checked_add(std::time::Duration::from_millis(after.ms));
+
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Relaxed) && !interrupt.load(Relaxed) {
@@ -41,6 +43,7 @@ pub(super) fn limited(
                 );
             }
         });
+
         let result = run(&RunOptions {
             interrupt: Arc::clone(&interrupt),
             ..options.clone()

@@ -101,6 +101,7 @@ impl BufferedContract {
         meter.timed(|| {
             meter.add_input(rows.len());
             let mut verdicts = self.stage.mark(rows, failures)?;
+
             if self.stage.is_barrier() {
                 self.stage.collect_keys(rows, Some(&verdicts), at)?;
                 let batch = BufferedBatch {
@@ -115,6 +116,7 @@ impl BufferedContract {
                 lock(&self.buffer).push(batch, dir)?;
                 return Ok(None);
             }
+
             self.stage.mark_duplicates(rows, at, &mut verdicts)?;
             self.stage.split(rows, &verdicts, out).map(Some)
         })
@@ -133,6 +135,7 @@ impl BufferedContract {
                 .meter
                 .timed(|| self.check_self_references(buffer.in_memory()))?;
         }
+
         buffer.drain(&mut |batch| {
             let mut out = new_output();
             let rows = self.stage.meter.timed(|| {
@@ -211,6 +214,7 @@ impl Tree {
                 }
             }
         }
+
         root.meter.add_input(malformed.len());
         if root
             .contract
@@ -273,6 +277,7 @@ impl Tree {
         if rows.is_empty() {
             return Ok(());
         }
+
         stage
             .collectors
             .iter()
@@ -285,6 +290,7 @@ impl Tree {
         for child in &stage.children {
             self.push(*child, rows, at, context, out)?;
         }
+
         if stage.sinks.is_empty() {
             return Ok(());
         }
@@ -344,6 +350,7 @@ impl Tree {
             if stage.id == self.root {
                 root_done();
             }
+
             for sink in &stage.sinks {
                 let Some(contract) = &sink.contract else {
                     continue;

@@ -88,6 +88,7 @@ impl Unstorable {
                 .mask
                 .as_ref()
         };
+
         let with = |flaw: Flaw| {
             let fields = schema.fields().iter().enumerate();
             let fields = fields.filter(|(_, field)| {
@@ -104,6 +105,7 @@ impl Unstorable {
                 columns: fields.map(|(at, _)| at).collect(),
             }
         };
+
         Flaw::ALL
             .into_iter()
             .map(with)
@@ -164,6 +166,7 @@ fn flawed(array: &ArrayRef, flaw: Flaw) -> Option<BooleanBuffer> {
     let any = |child: &BooleanBuffer, from: i32, to: i32| {
         (from..to).any(|at| usize::try_from(at).is_ok_and(|at| child.value(at)))
     };
+
     let broken = match array.data_type() {
         DataType::Float16 if flaw == Flaw::NotFinite => {
             let values = array.as_primitive::<Float16Type>().values();
@@ -232,5 +235,6 @@ fn flawed(array: &ArrayRef, flaw: Flaw) -> Option<BooleanBuffer> {
         }
         _ => return None,
     };
+
     Some(without_nulls(broken, array))
 }

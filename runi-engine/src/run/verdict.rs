@@ -65,6 +65,7 @@ pub(crate) fn verdicts(
                     observed: format!("{invalid} of {read}{}", share(invalid, read)),
                 });
             }
+
             if let Some(least) = quality.min_rows {
                 verdicts.push(VerdictRecord {
                     kind: "quality".to_owned(),
@@ -75,6 +76,7 @@ pub(crate) fn verdicts(
             }
         }
     }
+
     let count = |function: &str, view: &str| {
         let node = pipeline.nodes.iter().find(|node| node.name == view)?;
         counts.get(node.id.index())?.value(function)

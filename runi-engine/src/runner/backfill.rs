@@ -336,6 +336,7 @@ impl<'a> BackfillPlanner<'a> {
                 is_current: code.as_deref() == Some(notes.code()),
                 code,
             };
+
             for (interval, Done { code, .. }) in self.done(pipeline)? {
                 match spans
                     .last_mut()
@@ -350,6 +351,7 @@ impl<'a> BackfillPlanner<'a> {
                 }
             }
         }
+
         Ok(spans)
     }
 

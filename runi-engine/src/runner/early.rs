@@ -36,6 +36,7 @@ impl<'scope> EarlyRun<'scope> {
             interrupt: Arc::clone(&interrupt),
             ..options.clone()
         };
+
         let thread = std::thread::Builder::new()
             .stack_size(STACK)
             .spawn_scoped(scope, move || run(pipeline, &options))

@@ -69,6 +69,7 @@ impl Summary {
         {
             return Some(Blame::Interrupted);
         }
+
         let error = self
             .runs
             .iter()
@@ -104,6 +105,7 @@ pub fn run_all(
     let mut summary = Summary::default();
     let mut blocked: BTreeMap<usize, NotRunReason> = BTreeMap::new();
     let mut stopped: Option<NotRunReason> = None;
+
     std::thread::scope(|scope| {
         let mut early: BTreeMap<usize, EarlyRun<'_>> = BTreeMap::new();
         for (at, pipeline) in order.pipelines.iter().enumerate() {
@@ -134,6 +136,7 @@ pub fn run_all(
                 summary.not_run.push(not_run);
                 continue;
             }
+
             for (next, pipeline) in order
                 .pipelines
                 .iter()
@@ -149,6 +152,7 @@ pub fn run_all(
                     early.extend(EarlyRun::start(scope, pipeline, options).map(|run| (next, run)));
                 }
             }
+
             let outcome = with_retries(pipeline, own, options, on_event, &mut summary.runs);
             if outcome.record.status == RunStatus::Failed {
                 let after = &pipeline
@@ -173,6 +177,7 @@ pub fn run_all(
             summary.runs.push(outcome);
         }
     });
+
     Ok(summary)
 }
 
@@ -187,6 +192,7 @@ fn with_retries(
 ) -> RunOutcome {
     let mut failures = 0;
     let mut lock_backoff = LOCK_RETRY.backoff();
+
     loop {
         let outcome = if pipeline.stream.is_some() && options.recorded {
             catch_up(pipeline, options, on_event, batches)
@@ -214,6 +220,7 @@ fn with_retries(
             on_event(Event::Finished(&outcome));
             outcome
         };
+
         let wait = if options.waits
             && matches!(
                 outcome.error,
@@ -227,6 +234,7 @@ fn with_retries(
             failures += 1;
             wait
         };
+
         on_event(Event::Waiting { pipeline, wait });
         let start = Instant::now();
         while start.elapsed() < wait && !options.interrupt.load(Relaxed) {

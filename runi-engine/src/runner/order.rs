@@ -31,6 +31,7 @@ impl<'a> Order<'a> {
                 inputs.len() - 1
             });
         }
+
         let paths = inputs.len();
         let of_paths = inputs.iter().map(|input| (Some(*input), Vec::new()));
         let writers = Graph::new(
@@ -40,6 +41,7 @@ impl<'a> Order<'a> {
                     .map(|pipeline| (None, pipeline.outputs().collect())),
             ),
         );
+
         let node = |input| read.get(&input).copied();
         let of_pipelines = given
             .iter()
@@ -50,6 +52,7 @@ impl<'a> Order<'a> {
                 .chain(of_pipelines)
                 .collect(),
         );
+
         let pipeline = |node: usize| given.get(node.checked_sub(paths)?);
         let sorted = graph
             .order(&(0..paths + given.len()).collect())
@@ -62,6 +65,7 @@ impl<'a> Order<'a> {
                         .collect(),
                 )
             })?;
+
         let (mut pipelines, mut nodes, mut ends) =
             (Vec::<&Pipeline>::new(), Vec::new(), BTreeMap::new());
         for node in sorted {
@@ -84,6 +88,7 @@ impl<'a> Order<'a> {
                 },
             );
         }
+
         let intervals = pipelines
             .iter()
             .map(|pipeline| pipeline.during.as_ref()?.parse().ok())

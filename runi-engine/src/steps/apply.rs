@@ -39,6 +39,7 @@ impl RowStep {
                 OnFail::Quarantine
             },
         };
+
         for guard in &self.when {
             state.choose(guard)?;
         }
@@ -46,6 +47,7 @@ impl RowStep {
             state.run(action)?;
         }
         state.check_conditions(self)?;
+
         let filtered = state
             .filtered
             .into_iter()
@@ -109,12 +111,14 @@ impl BatchState {
                 let Evaluated { values, failures } = self.evaluate(sql)?;
                 let truth = is_true(&condition(&values)?);
                 let dropped = self.only_chosen(if *keep { !&truth } else { truth });
+
                 // Rows that could not be evaluated are not dropped here: `remove_failed` removes them, and counts them separately.
                 let mut kept = !&dropped;
                 if !failures.is_empty() {
                     let failed = bits(self.rows.len(), failures.iter().map(|(row, _)| *row));
                     kept = &kept | &failed;
                 }
+
                 let dropped_rows = self.rows.len() - kept.count_set_bits();
                 let reasons = reasons(sql, failures)
                     .into_iter()
@@ -123,6 +127,7 @@ impl BatchState {
                 if let Some(count) = self.filtered.get_mut(*clause) {
                     *count += dropped_rows as u64;
                 }
+
                 self.keep(&kept)?;
                 self.remove_failed(reasons)
             }
@@ -158,9 +163,11 @@ impl BatchState {
                 Target::Append => columns.push(merged),
             }
         }
+
         if failed.is_empty() {
             return self.replace(columns, after);
         }
+
         // Remove the failed rows before the new batch is created: they contain nulls, which its schema may not allow.
         let kept = !&bits(self.rows.len(), failed.keys().copied());
         let mask = BooleanArray::new(kept, None);
@@ -183,6 +190,7 @@ impl BatchState {
                 *total += violating.count_set_bits() as u64;
             }
             self.count_failures(failures.len());
+
             if step.on_fail != OnFail::Warn {
                 for row in violating.set_indices() {
                     let reason = Reason {
@@ -197,6 +205,7 @@ impl BatchState {
                 }
             }
         }
+
         if failed.is_empty() {
             return Ok(());
         }
@@ -293,6 +302,7 @@ fn merge(
     if count == chosen.len() {
         return Ok(new);
     }
+
     let mask = BooleanArray::new(chosen.clone(), None);
     // If only `null` was assigned to a column so far, it takes the type of the new values.
     let old = old.filter(|old| old.data_type() == new.data_type());

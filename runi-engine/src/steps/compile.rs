@@ -36,6 +36,7 @@ impl RowStep {
             .iter()
             .map(|action| compiler.action(action))
             .collect::<Result<Vec<_>, _>>()?;
+
         let mut conditions = Vec::with_capacity(node.then.len());
         for condition in &node.then {
             conditions.push(ThenCondition {
@@ -43,6 +44,7 @@ impl RowStep {
                 condition: compiler.condition(&condition.sql)?,
             });
         }
+
         let Compiler {
             schema,
             clauses,
@@ -109,6 +111,7 @@ impl Compiler<'_> {
                     .iter()
                     .map(|field| field.as_ref().clone().with_name(renamed(field.name())))
                     .collect();
+
                 let indices = (0..fields.len()).collect();
                 Ok(self.columns(indices, fields))
             }
@@ -142,6 +145,7 @@ impl Compiler<'_> {
             .iter()
             .map(|field| field.as_ref().clone())
             .collect();
+
         let mut targets = Vec::with_capacity(assignments.len());
         for (column, sql) in assignments {
             let existing = self.schema.index_of(column).ok();
@@ -160,6 +164,7 @@ impl Compiler<'_> {
             self.fallible |= value.fallible();
             targets.push((existing.map_or(Target::Append, Target::Replace), value));
         }
+
         self.schema = Arc::new(Schema::new(fields));
         Ok(Action::Assign {
             targets,

@@ -38,11 +38,13 @@ pub(super) fn evaluate(
             Err(_) => {}
         }
     }
+
     let failed = || EngineError::engine(format!("cannot evaluate `{}`", expr.sql()));
     let subset = chosen
         .map(|chosen| filter_record_batch(batch, &BooleanArray::new(chosen.clone(), None)))
         .transpose()
         .map_err(failed())?;
+
     let mut parts = Parts::default();
     parts.add(expr, subset.as_ref().unwrap_or(batch), 0)?;
     let evaluated = parts.finish(expr).map_err(failed())?;
@@ -90,6 +92,7 @@ impl Parts {
         if rows == 0 || self.size > expr.size_limits().batch {
             return Ok(());
         }
+
         match expr.evaluate(batch) {
             Ok(values) => {
                 self.size = self.size.saturating_add(total_size(&values));

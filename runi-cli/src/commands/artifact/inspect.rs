@@ -39,6 +39,7 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let artifact = given_or_current(args.artifact.as_ref(), global, shell)?;
+
     if let Some(other) = &args.other {
         let other = Artifact::open(&in_directory(other, global))?;
         let diff = compare(&artifact, &other, CodeOwners::default())?;
@@ -49,6 +50,7 @@ pub(super) fn exec(
             }
         }
         shell.status(Tone::Note, "Compared", &summary(&diff));
+
         if !diff.differs() && !artifact.runs_like(&other) {
             shell.warn("other files or compiled scenarios differ; another version of Runi may have built one of them");
             return Ok(Exit::Differences);
@@ -59,6 +61,7 @@ pub(super) fn exec(
             Exit::Ok
         });
     }
+
     let files = artifact.files()?;
     if args.format == DataFormat::Json {
         let layers: Vec<_> =
@@ -79,6 +82,7 @@ pub(super) fn exec(
         }))?;
         return Ok(Exit::Ok);
     }
+
     let commit = artifact.revision().map_or_else(
         || "no commit".to_owned(),
         |revision| format!("commit {revision}"),
@@ -94,6 +98,7 @@ pub(super) fn exec(
         artifact.digest(),
         artifact.builder()
     ));
+
     let mut rows = Vec::new();
     for layer in artifact.layers() {
         rows.push(vec![layer.title().to_owned(), bytes(layer.size)]);

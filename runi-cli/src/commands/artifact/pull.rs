@@ -36,6 +36,7 @@ pub(super) fn exec(args: &PullArgs, global: &Global, shell: &Shell) -> Result<Ex
             .directory()
             .join(repository.rsplit('/').next().unwrap_or(repository)),
     };
+
     let is_created = !out.exists();
     let pulled = reference.pull(&OciLayout::create(&out)?);
     // Another command may use the directory by now. An empty layout has one file.
@@ -44,12 +45,14 @@ pub(super) fn exec(args: &PullArgs, global: &Global, shell: &Shell) -> Result<Ex
         std::fs::remove_dir_all(&out).map_err(CommandError::io("remove", &out))?;
     }
     let (artifact, is_new) = pulled?;
+
     if args.format == DataFormat::Json {
         shell.print_json(&describe(
             &artifact,
             &ArtifactLocation::Directory(out.clone()),
         ))?;
     }
+
     let word = if is_new { "Pulled" } else { "Unchanged" };
     shell.status(
         Tone::Good,

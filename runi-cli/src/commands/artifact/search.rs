@@ -55,6 +55,7 @@ pub(super) fn exec(
     let place = registry.parse::<ArtifactLocation>().map_err(|reason| {
         CommandError::usage(format!("`{registry}` is not a registry: {reason}"))
     })?;
+
     let (mut found, mut failed) = (Vec::new(), None);
     for listed in place.relative_to(&base).catalog()? {
         match listed {
@@ -73,6 +74,7 @@ pub(super) fn exec(
     if let Some(error) = failed.filter(|_| found.is_empty()) {
         return Err(error.into());
     }
+
     if args.format == DataFormat::Json {
         shell.print_json(&found)?;
         return Ok(Exit::Ok);
@@ -81,6 +83,7 @@ pub(super) fn exec(
         shell.note("nothing was found");
         return Ok(Exit::Ok);
     }
+
     let row = |found: &Found| {
         let text = |value: &Option<String>| value.clone().unwrap_or_default();
         vec![
@@ -92,6 +95,7 @@ pub(super) fn exec(
             found.fields.join(", "),
         ]
     };
+
     let header = [
         "artifact", "version", "contract", "version", "owner", "fields",
     ];

@@ -50,6 +50,7 @@ pub(super) fn exec(
         .as_ref()
         .map(|path| AdvisoryDatabase::read(&global.directory().join(path)))
         .transpose()?;
+
     if let Some(advisories) = &advisories {
         let newest = advisories
             .newest(today())
@@ -62,10 +63,12 @@ pub(super) fn exec(
             &format!("{count}, the newest of {newest} ({})", advisories.digest()),
         );
     }
+
     let mut exceptions = VexExceptions::default();
     for path in &args.vex {
         exceptions.add(&global.directory().join(path))?;
     }
+
     let settings = settings(args.policy.as_deref(), global)?;
     let policy = &settings.policy;
     let audit = SecurityAudit {
@@ -76,6 +79,7 @@ pub(super) fn exec(
         max_age: args.max_age,
     };
     let findings = audit.run(&artifact, &engine)?;
+
     let diagnostics = findings
         .diagnostics
         .iter()
@@ -86,6 +90,7 @@ pub(super) fn exec(
         sources: findings.sources,
         ..Report::default()
     };
+
     // A report without findings only means something together with its database.
     let database = advisories
         .as_ref()
@@ -106,6 +111,7 @@ pub(super) fn exec(
         }
         format => print_diagnostics(&report, format, "", shell),
     }
+
     let tone = if report.has_errors() {
         Tone::Bad
     } else {

@@ -46,6 +46,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
         Purpose::Artifacts,
         &artifact::settings(None, global)?,
     )?;
+
     let artifact = match &args.artifact {
         Some(reference) => {
             let artifact = Artifact::open(&in_directory(reference, global))?;
@@ -54,6 +55,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
         }
         None => artifact::current(global, shell)?,
     };
+
     // A missing artifact should be known before the tests run, too.
     let trust = artifact::trust(None, global)?;
     let before = match &args.against {
@@ -67,6 +69,7 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
     let changes = before
         .map(|before| changes(&before, &artifact))
         .transpose()?;
+
     let passed = test_and_sign(&artifact, &key, global, shell)?;
     if let Some(changes) = changes {
         artifact.attach(&changes.statement(&artifact)?, &key)?;
@@ -81,11 +84,13 @@ pub(super) fn exec(args: &SignArgs, global: &Global, shell: &Shell) -> Result<Ex
             &format!("with {}: {verdict}", changes.since),
         );
     }
+
     if let Some(reference) = &args.artifact {
         in_directory(reference, global)
             .location
             .store_signatures(&artifact)?;
     }
+
     let count = plural(passed, "test");
     if artifact.has_uncommitted_files() || artifact.revision().is_none() {
         shell.warn(
@@ -113,6 +118,7 @@ pub(crate) fn test_and_sign(
     let results = crate::commands::test::test_artifact(artifact, global, shell)?;
     let (passed, failed): (Vec<&TestResult>, Vec<&TestResult>) =
         results.iter().partition(|result| result.is_ok());
+
     if !failed.is_empty() {
         failed
             .iter()
@@ -127,6 +133,7 @@ pub(crate) fn test_and_sign(
         );
         return Err(CommandError::reported(Exit::Problems));
     }
+
     let tests = TestResults {
         passed_tests: passed
             .iter()
@@ -135,6 +142,7 @@ pub(crate) fn test_and_sign(
             .collect(),
         ..TestResults::default()
     };
+
     artifact.attach(&provenance().statement(artifact)?, key)?;
     artifact.attach(&tests.statement(artifact), key)?;
     Ok(passed.len() as u64)
@@ -187,6 +195,7 @@ fn published_before(
     let Some(registry @ ArtifactLocation::Directory(_)) = registry else {
         return Ok(None);
     };
+
     let location = registry
         .relative_to(&workspace::root(global)?)
         .join(&slug(artifact.name()));

@@ -45,6 +45,7 @@ pub(super) fn exec(
     if args.bundle.is_some() {
         return Err(CommandError::ignored_flag("--bundle", "output files"));
     }
+
     let reference: ArtifactReference = args
         .artifact
         .parse()
@@ -57,6 +58,7 @@ pub(super) fn exec(
         ))
         .into());
     }
+
     let artifact = Artifact::open(&reference)?;
     let verification = verify_here(&reference, &artifact, args.policy.as_deref(), global)?;
     match args.format {
@@ -72,6 +74,7 @@ pub(super) fn exec(
             }
         }
     }
+
     if verification.passed() {
         shell.status(Tone::Good, "Verified", &name(&artifact));
         return Ok(Exit::Ok);
@@ -101,6 +104,7 @@ fn verify_file(
         ..trust(args.policy.as_deref(), global)?
     };
     let found = verify_output(file, bundle.as_deref(), &root, &trust)?;
+
     if args.format == DataFormat::Json {
         let (key, run) = found.as_ref().map_or((None, None), |signed| {
             (Some(&signed.key), Some(&signed.predicate))
@@ -109,6 +113,7 @@ fn verify_file(
             &json!({ "file": args.artifact, "passed": found.is_ok(), "key": key, "run": run, "reason": found.as_ref().err().map(ToString::to_string) }),
         )?;
     }
+
     match found {
         Ok(signed) => {
             let text = |key: &str| {

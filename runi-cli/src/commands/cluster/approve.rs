@@ -44,12 +44,14 @@ pub(super) fn exec(args: &ApproveArgs, shell: &Shell) -> Result<Exit, CommandErr
                 .proposals
         }
     };
+
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&proposals))?,
         DataFormat::Human => {
             shell.print(&proposals.iter().map(to_text).collect::<Vec<_>>().join("\n"))
         }
     }
+
     match (&args.id, args.undo) {
         (None, _) => shell.note(&format!("waiting for approvals: {}", plural(proposals.len() as u64, "change"))),
         (Some(_), true) => shell.status(Tone::Good, "Withdrew", "your approval"),
@@ -73,6 +75,7 @@ fn to_text(proposal: &Proposal) -> String {
         created,
         demands,
     } = proposal;
+
     let mut text = format!(
         "{id}  `{workspace}` in `{environment}`, by `{by}` at {}\n  {title}\n",
         time(*created)
@@ -80,6 +83,7 @@ fn to_text(proposal: &Proposal) -> String {
     for change in changes {
         let _ = writeln!(text, "  herd `{}`: {}", change.herd, change.text);
     }
+
     for Demand {
         herd,
         required,

@@ -34,6 +34,7 @@ pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError
     };
     let report =
         Cluster::connect()?.call(async |client| client.read_audit(request.clone()).await)?;
+
     match args.format {
         DataFormat::Json => shell.print_json(&json::value(&report))?,
         DataFormat::Human => report
@@ -41,6 +42,7 @@ pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError
             .iter()
             .for_each(|record| shell.print(&line(record))),
     }
+
     if report.damaged > 0 {
         shell.status(
             Tone::Bad,
@@ -52,6 +54,7 @@ pub(super) fn exec(args: &AuditArgs, shell: &Shell) -> Result<Exit, CommandError
         );
         return Ok(Exit::Differences);
     }
+
     shell.status(
         Tone::Good,
         "Verified",

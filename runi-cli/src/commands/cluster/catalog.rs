@@ -51,6 +51,7 @@ pub(super) fn exec(
             None => describe(&cluster, &id, args.format, shell),
         };
     }
+
     let datasets = list(&cluster, args.herd.as_deref(), global)?;
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&datasets))?,
@@ -72,6 +73,7 @@ fn list(
         page_size: 1000,
         page_token: String::new(),
     };
+
     let mut datasets = Vec::new();
     loop {
         let page = cluster.call(async |client| client.list_datasets(request.clone()).await)?;
@@ -81,6 +83,7 @@ fn list(
         }
         request.page_token = page.next_page_token;
     }
+
     datasets.retain(|dataset| {
         global
             .env
@@ -102,6 +105,7 @@ fn find(
         .iter()
         .filter(|dataset| dataset.place == name)
         .collect();
+
     match found.as_slice() {
         [one] => Ok(one.id.clone()),
         [] if name.len() == 16 && name.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
@@ -137,6 +141,7 @@ fn describe(
             .get_dataset(GetDatasetRequest { id: id.to_owned() })
             .await
     })?;
+
     let herd = details
         .dataset
         .as_ref()
@@ -146,6 +151,7 @@ fn describe(
         action: "read:runs".to_owned(),
         herd,
     };
+
     let mut runs = Vec::new();
     if cluster
         .call(async |client| client.check_access(access.clone()).await)?
@@ -160,6 +166,7 @@ fn describe(
             .call(async |client| client.list_dataset_runs(request.clone()).await)?
             .runs;
     }
+
     match format {
         DataFormat::Json => shell.print_json(
             &serde_json::json!({ "details": json::value(&details), "runs": json::list(&runs) }),

@@ -89,8 +89,10 @@ impl ConfigCommand {
         })
         | Self::List { of, .. }
         | Self::Unset(NameArgs { of, .. })) = self;
+
         let (workspace, environment) = target(of.workspace.as_ref(), global)?;
         let cluster = Cluster::connect()?;
+
         match self {
             Self::Set(args) => {
                 let ((scenario, name), reason) =
@@ -108,6 +110,7 @@ impl ConfigCommand {
                     environment,
                     r#override: Some(wanted),
                 };
+
                 let set =
                     cluster.call(async |client| client.set_override(request.clone()).await)?;
                 shell.status(
@@ -124,6 +127,7 @@ impl ConfigCommand {
                 let overrides = cluster
                     .call(async |client| client.list_overrides(request.clone()).await)?
                     .overrides;
+
                 let row = |one: Override| {
                     vec![
                         one.key(),
@@ -154,6 +158,7 @@ impl ConfigCommand {
                     name,
                     scenario,
                 };
+
                 cluster.call(async |client| client.remove_override(request.clone()).await)?;
                 shell.status(
                     Tone::Good,
@@ -165,6 +170,7 @@ impl ConfigCommand {
                 );
             }
         }
+
         Ok(Exit::Ok)
     }
 }

@@ -116,6 +116,7 @@ pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Ex
         );
         return Ok(Exit::Ok);
     }
+
     let by = match args.by {
         By::Herd => Level::Herd,
         By::Scenario => Level::Scenario,
@@ -129,6 +130,7 @@ pub(super) fn exec(args: &CostArgs, global: &Global, shell: &Shell) -> Result<Ex
         by: by.into(),
         daily: args.format == Format::Focus,
     };
+
     let report = cluster.call(async |client| client.get_cost(request.clone()).await)?;
     match args.format {
         Format::Json => shell.print_json(&json::value(&report))?,
@@ -151,6 +153,7 @@ fn print(report: &CostReport, by: Level, shell: &Shell) {
         shell.print(&to_text(report, by));
     }
     shell.note(&format!("the period is {} to {}", report.from, report.to));
+
     let first = report
         .prices
         .iter()
@@ -162,12 +165,14 @@ fn print(report: &CostReport, by: Level, shell: &Shell) {
         .skip(first)
         .filter(|prices| prices.from <= report.to)
         .for_each(|prices| print_prices(prices, shell));
+
     if report.prices.is_empty() {
         shell.warn(&format!(
             "the cluster has no prices, so budgets have no effect; {SET_PRICES}"
         ));
         return;
     }
+
     for Budget {
         herd,
         month,

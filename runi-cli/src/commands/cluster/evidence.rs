@@ -57,6 +57,7 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
         seconds: end.seconds.saturating_sub(DAYS * DAY),
         ..end
     });
+
     let (herd, personal_data) = (
         args.herd.clone().unwrap_or_default(),
         args.framework.needs("personal-data"),
@@ -67,6 +68,7 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
         herd,
         personal_data,
     };
+
     let evidence =
         Cluster::connect()?.call(async |client| client.collect_evidence(request.clone()).await)?;
     let report = Report::new(args.framework, &request, evidence);
@@ -75,6 +77,7 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
         EvidenceFormat::Json => shell.print_json(&report)?,
         EvidenceFormat::Oscal => shell.print_json(&oscal(&report))?,
     }
+
     if report.damaged > 0 {
         shell.status(
             Tone::Bad,
@@ -86,6 +89,7 @@ pub(super) fn exec(args: &EvidenceArgs, shell: &Shell) -> Result<Exit, CommandEr
         );
         return Ok(Exit::Differences);
     }
+
     shell.status(
         Tone::Good,
         "Exported",

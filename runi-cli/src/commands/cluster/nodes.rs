@@ -111,6 +111,7 @@ pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandEr
             .print_json(&runi_api::json::value(&status))
             .map(|()| Exit::Ok);
     }
+
     let server = |server: Server| {
         let role = match (server.leader, server.connected) {
             (true, _) => "leader",
@@ -129,6 +130,7 @@ pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandEr
         &[],
         &status.servers.into_iter().map(server).collect::<Vec<_>>(),
     ));
+
     shell.print("");
     shell.print(&table(
         &[
@@ -143,6 +145,7 @@ pub(super) fn status(args: &FormatArgs, shell: &Shell) -> Result<Exit, CommandEr
         &[false, false, true, true],
         &status.agents.into_iter().map(agent).collect::<Vec<_>>(),
     ));
+
     crate::commands::up::autoscale::print(&status.autoscaler.unwrap_or_default(), shell);
     Ok(Exit::Ok)
 }
@@ -178,6 +181,7 @@ pub(super) fn drain(args: &DrainArgs, shell: &Shell) -> Result<Exit, CommandErro
         undo: args.undo,
     };
     cluster.call(async |client| client.drain_node(request.clone()).await)?;
+
     let is_busy =
         |agent: &Agent| agent.name == args.name && agent.used.is_some_and(|used| used.memory > 0);
     while args.wait
@@ -189,6 +193,7 @@ pub(super) fn drain(args: &DrainArgs, shell: &Shell) -> Result<Exit, CommandErro
     {
         std::thread::sleep(Duration::from_secs(1));
     }
+
     let (word, effect) = if args.undo {
         ("Resumed", "runs again")
     } else {
@@ -235,6 +240,7 @@ fn download_backup(cluster: &Cluster, path: &Path) -> Result<u64, CommandError> 
     let io = || CommandError::io("write", path);
     // Only the owner may read a temporary file.
     let mut file = tempfile::NamedTempFile::new_in(directory).map_err(io())?;
+
     let (mut size, mut written) = (0, Ok(()));
     cluster.read(
         async |client| client.backup(BackupRequest {}).await,
@@ -244,6 +250,7 @@ fn download_backup(cluster: &Cluster, path: &Path) -> Result<u64, CommandError> 
                 .and_then(|()| file.write_all(&part.content));
         },
     )?;
+
     written
         .and_then(|()| file.as_file().sync_all())
         .map_err(io())?;
@@ -264,6 +271,7 @@ fn agent(agent: Agent) -> Vec<String> {
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
     labels.sort();
+
     vec![
         agent.name,
         match (agent.connected, agent.drained) {

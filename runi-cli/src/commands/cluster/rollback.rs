@@ -47,6 +47,7 @@ pub(super) fn exec(
     let releases = cluster
         .call(async |client| client.list_releases(request.clone()).await)?
         .releases;
+
     if args.list {
         let row = |release: &runi_api::v1::Release| {
             vec![
@@ -62,6 +63,7 @@ pub(super) fn exec(
         ));
         return Ok(Exit::Ok);
     }
+
     let current = releases
         .first()
         .map(|release| release.artifact.clone())
@@ -82,6 +84,7 @@ pub(super) fn exec(
         ))
         .hint("`runi cluster rollback --list` shows all versions")
     })?;
+
     // The failures of other scenarios must not be in the way.
     let request = MakePlanRequest {
         artifact: wanted.artifact.clone(),

@@ -63,6 +63,7 @@ impl NameArgs {
 impl SecretCommand {
     pub(crate) fn exec(&self, shell: &Shell) -> Result<Exit, CommandError> {
         let cluster = Cluster::connect()?;
+
         match self {
             Self::Set(args) => {
                 let (herd, name) = args.name.parts()?;
@@ -73,6 +74,7 @@ impl SecretCommand {
                     value: value.as_bytes().to_vec().into(),
                     force: args.force,
                 };
+
                 let secret = cluster.call_and_warn(shell, async |client| {
                     client.set_secret(request.clone()).await
                 })?;
@@ -92,6 +94,7 @@ impl SecretCommand {
                     name,
                     force: args.force,
                 };
+
                 let secret =
                     cluster.call(async |client| client.rotate_secret(request.clone()).await)?;
                 shell.status(
@@ -112,6 +115,7 @@ impl SecretCommand {
                         .print_json(&runi_api::json::list(&answer.secrets))
                         .map(|()| Exit::Ok);
                 }
+
                 let rows = answer.secrets.into_iter().map(|secret| {
                     let changed = time(secret.changed);
                     vec![
@@ -135,10 +139,12 @@ impl SecretCommand {
                     name,
                     force: args.force,
                 };
+
                 cluster.call(async |client| client.remove_secret(request.clone()).await)?;
                 shell.status(Tone::Good, "Removed", &format!("`{}`", args.name.name));
             }
         }
+
         Ok(Exit::Ok)
     }
 }

@@ -45,11 +45,13 @@ pub(super) fn exec(
         version_before,
         ..
     } = comparison::compare(&request, &comparison::Options::default(), global)?;
+
     let root = workspace::root(global)?;
     let (workspace, report) = workspace::check(global)?;
     for name in &args.names {
         super::select(&workspace, &report, Some(name))?;
     }
+
     // A file that could not be compared may have the greatest change.
     let mut broken = diff.uncompared();
     broken.extend(diff.errors.iter().map(|error| error.place.path.as_str()));
@@ -59,6 +61,7 @@ pub(super) fn exec(
         return Err(CommandError::problems(format!("no version was raised, because of errors in `{files}`"))
             .hint("`runi diff` shows them; if they are in the earlier revision, choose another one with `--against`"));
     }
+
     let mut raised = 0;
     for item in diff
         .items
@@ -72,10 +75,12 @@ pub(super) fn exec(
         let (Some(before), Some(path)) = (item.version_before, &item.path_after) else {
             continue;
         };
+
         let required = next_version(before, item.bump);
         if item.version_after.is_some_and(|now| now >= required) {
             continue;
         }
+
         let text = files::read(&root.join(path))?;
         let Some(new) = with_version(&text, name, required) else {
             shell.warn(&format!(
@@ -83,6 +88,7 @@ pub(super) fn exec(
             ));
             continue;
         };
+
         files::change(&root, path, &text, &new, args.dry_run, shell)?;
         raised += 1;
         if !args.dry_run {
@@ -93,6 +99,7 @@ pub(super) fn exec(
             );
         }
     }
+
     // The version of the workspace follows the greatest change in it.
     if let Some(before) = version_before.filter(|_| args.names.is_empty()) {
         let bump = diff
@@ -109,6 +116,7 @@ pub(super) fn exec(
             shell,
         )?);
     }
+
     if raised == 0 {
         shell.note("all versions match their changes");
     }
@@ -135,9 +143,11 @@ fn raise_workspace(
     {
         return Ok(false);
     }
+
     let Some(new) = with_workspace_version(&text, required) else {
         return Ok(false);
     };
+
     files::change(root, MANIFEST, &text, &new, dry_run, shell)?;
     if !dry_run {
         shell.status(

@@ -48,6 +48,7 @@ pub(super) fn exec(
     for name in &args.names {
         entries.extend(select(&workspace, &report, Some(name))?);
     }
+
     // The export of a contract with errors would be incomplete.
     let mut errors = report
         .diagnostics
@@ -62,6 +63,7 @@ pub(super) fn exec(
         ))
         .hint("`runi check` shows them"));
     }
+
     let contracts: Vec<_> = entries
         .iter()
         .map(|entry| entry.binding.contract.clone())
@@ -73,6 +75,7 @@ pub(super) fn exec(
             dialect: args.dialect.clone(),
         },
     )?;
+
     let to_stdout = match args.out.as_deref() {
         Some(out) => out == Path::new("-"),
         None => exported.files.len() == 1,
@@ -85,6 +88,7 @@ pub(super) fn exec(
             shell.status(Tone::Good, "Exported", &path.display().to_string());
         }
     }
+
     if args.format == DataFormat::Json {
         let files: Vec<Value> = exported
             .files
@@ -94,6 +98,7 @@ pub(super) fn exec(
         shell.print_json(&json!({ "files": files, "losses": exported.losses }))?;
         return Ok(Exit::Ok);
     }
+
     if args.out.is_none() && !to_stdout {
         return Err(
             CommandError::usage(format!("the export has {} files", exported.files.len()))
@@ -105,6 +110,7 @@ pub(super) fn exec(
             shell.print(&file.text);
         }
     }
+
     for loss in &exported.losses {
         shell.warn(&format!("not exported: {}: {}", loss.at, loss.message));
     }

@@ -211,6 +211,7 @@ fn import_tables(
         .connections
         .get(connection)
         .map_or("", |found| &found.url);
+
     if let Some(found) = database_tables::of_server(
         &workspace::connector_settings(&workspace, &root).databases(),
         connection,
@@ -241,6 +242,7 @@ fn import_topics(
         .iter()
         .map(|name| name.to_string_lossy().into_owned())
         .collect();
+
     let mut sources = Vec::new();
     for topic in if named.is_empty() {
         kafka.topics(connection)?
@@ -280,9 +282,11 @@ fn import_all(
             Err(error) => return Err(error),
         }
     }
+
     if failed == 0 {
         return Ok(Some(sources));
     }
+
     let which = match args.sources.len() {
         1 => "the source".to_owned(),
         all => format!("{} of {}", number(failed), plural(all as u64, "source")),
@@ -311,6 +315,7 @@ fn import_source(
             database_tables::of_file(system, &path, name, options)?.0,
         ));
     }
+
     let format = args.from.or_else(|| {
         if is_stdin {
             None
@@ -328,6 +333,7 @@ fn import_source(
     } else {
         return Err(CommandError::usage(format!("`{name}` is not a file")));
     };
+
     let head = bytes.get(..bytes.len().min(64 << 10)).unwrap_or_default();
     let Some(format) = format.or_else(|| Format::guess(name, head)) else {
         let names: Vec<&str> = Format::ALL.iter().map(|format| format.name()).collect();
@@ -336,10 +342,12 @@ fn import_source(
                 .hint(format!("set it with `--from`: {}", names.join(", "))),
         );
     };
+
     // With several sources, a flag may be meant for one of the others.
     if args.sources.len() == 1 {
         check_format_flags(args, format)?;
     }
+
     let input = Input {
         name,
         bytes: if format.is_sample() { &[] } else { &bytes },
@@ -474,6 +482,7 @@ fn plan(
     let root = workspace.and_then(Workspace::root).unwrap_or(start);
     let entries = workspace.map(Workspace::contracts).unwrap_or_default();
     let folder = args.out.as_deref().filter(|out| *out != Path::new("-"));
+
     let mut texts: BTreeMap<PathBuf, String> = BTreeMap::new();
     let mut outcomes = Vec::new();
     for (source, imported) in sources {
@@ -493,6 +502,7 @@ fn plan(
                     format!("contracts/{file}"),
                 ),
             };
+
             // Another contract may already have changed the file.
             let before = match texts.get(&path) {
                 Some(text) => Some(text.clone()),
@@ -502,6 +512,7 @@ fn plan(
                 ),
                 None => None,
             };
+
             let merge = |earlier: &[Earlier]| {
                 let generated = generate(contract, before.as_deref(), earlier);
                 generated.map_err(|error| generate_error(error, &shown_path))
@@ -518,6 +529,7 @@ fn plan(
                     global,
                 ))?;
             }
+
             let Generated {
                 contract,
                 text,
@@ -531,6 +543,7 @@ fn plan(
             } else {
                 text
             };
+
             let (state, diff) = match &before {
                 None => (FileState::New, String::new()),
                 Some(before) if *before == text => (FileState::Same, String::new()),
@@ -545,6 +558,7 @@ fn plan(
                     )
                 }
             };
+
             if state != FileState::Same {
                 texts.insert(path, text);
             }
@@ -560,6 +574,7 @@ fn plan(
             });
         }
     }
+
     Ok((outcomes, texts))
 }
 

@@ -35,6 +35,7 @@ pub(super) fn exec(
             )
         })
         .collect();
+
     match args.format {
         DataFormat::Human => {
             let lines: Vec<String> = hashes

@@ -36,6 +36,7 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     let versions = versions(&args.name, args.from.as_deref(), global)?;
+
     match args.format {
         DataFormat::Json => {
             let value: Vec<serde_json::Value> = versions.iter().map(to_json).collect();
@@ -139,6 +140,7 @@ fn to_json(version: &ContractVersion) -> serde_json::Value {
             "producer": change.producer,
         })
     });
+
     serde_json::json!({
         "version": parsed.and_then(|parsed| parsed.contract.version),
         "hash": parsed.map(|parsed| parsed.contract.hash()),

@@ -66,9 +66,11 @@ pub(super) fn select(
     if let Some(entry) = name.and_then(found) {
         return Ok(vec![entry]);
     }
+
     require_readable(report, ".contract")?;
     let all = workspace.contracts();
     let Some(name) = name else { return Ok(all) };
+
     let names: Vec<&str> = all
         .iter()
         .map(|entry| entry.binding.contract.name.as_str())

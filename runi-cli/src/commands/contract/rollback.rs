@@ -121,6 +121,7 @@ fn find_version(
     if let Some((version, parsed)) = readable.iter().find(|(version, _)| is_wanted(version)) {
         return Ok((version.commit.clone(), (*parsed).clone()));
     }
+
     let number = args.to.parse::<Version>().ok();
     // The newest version comes first.
     let first = readable
@@ -141,6 +142,7 @@ fn find_version(
             ),
         );
     };
+
     let repository = Repository::discover(root)?;
     let released = released(
         &repository,

@@ -66,6 +66,7 @@ pub(super) fn exec(
                     .iter()
                     .any(|entry| *entry.path == *diagnostic.place.path))
     });
+
     // With `--data`, the JSON output is one document with diagnostics and the run.
     let combined_json = args.format == DiagnosticFormat::Json && args.data.is_some();
     if !combined_json {
@@ -76,6 +77,7 @@ pub(super) fn exec(
             shell,
         );
     }
+
     let exit = workspace::exit_code(&report, false);
     let (Some(data), Some(entry)) = (&args.data, entries.first()) else {
         if exit == Exit::Ok && args.format == DiagnosticFormat::Human {
@@ -87,6 +89,7 @@ pub(super) fn exec(
         }
         return Ok(exit);
     };
+
     if exit != Exit::Ok {
         if combined_json {
             shell.print_json(
@@ -95,6 +98,7 @@ pub(super) fn exec(
         }
         return Ok(exit);
     }
+
     let mut location = match &args.connection {
         Some(connection) if topics::has_connection(&workspace, connection) => topics::location(
             &workspace::connector_settings(&workspace, &workspace::root(global)?).kafka(),
@@ -116,16 +120,19 @@ pub(super) fn exec(
             None => workspace::data_location(global, data, args.file_key.as_ref())?,
         },
     };
+
     if !args.null.is_empty() {
         let Format::Csv(csv) = &mut location.format else {
             return Err(CommandError::ignored_flag("--null", "CSV files"));
         };
         csv.nulls.clone_from(&args.null);
     }
+
     let pipeline = validation(entry, location, data, &workspace.environment().name);
     let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
     options.recorded = false;
     let outcome = runi_engine::run::run(&pipeline, &options);
+
     match args.format {
         DiagnosticFormat::Json => {
             shell.print_json(&json!({ "diagnostics": workspace::diagnostics_json(&report), "run": outcome.record }))?;
@@ -137,6 +144,7 @@ pub(super) fn exec(
             shell.print(&run::to_text(&outcome.record))
         }
     }
+
     if let Some(error) = outcome.error {
         return Err(error.into());
     }
@@ -164,6 +172,7 @@ fn shaped_source(workspace: &Workspace, contract: &str, data: &str) -> Option<Lo
             }
             _ => None,
         });
+
     let extension = |path: &str| Path::new(path).extension().map(OsStr::to_owned);
     let fits = |source: &&Location| {
         source.format.record_format().has_file(data) || extension(&source.path) == extension(data)

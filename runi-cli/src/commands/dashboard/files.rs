@@ -24,12 +24,14 @@ pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, 
         &pipelines,
     );
     let records = RunLog::at(&root).records()?;
+
     let out = global.directory().join(out);
     let mut earlier = earlier_files(&out)?;
     let mut write = |name: &str, text: &str| {
         let path = out.join(name);
         replace(&path, text, earlier.remove(name)).map_err(CommandError::io("write", &path))
     };
+
     // The style comes first, because it marks the directory as one of this command.
     ASSETS
         .iter()
@@ -39,6 +41,7 @@ pub(super) fn write(out: &Path, global: &Global, shell: &Shell) -> Result<Exit, 
         std::fs::remove_file(out.join(&name))
             .map_err(CommandError::io("remove", out.join(&name)))?;
     }
+
     shell.status(
         Tone::Good,
         "Built",

@@ -52,10 +52,12 @@ pub(super) fn exec(
     if let Some(out) = &args.out {
         return files::write(out, global, shell);
     }
+
     let cluster = Cluster::connect().map_err(|error| {
         error.hint("`runi dashboard --out DIR` writes the pages of a workspace without a cluster")
     })?;
     let runtime = crate::machine::runtime()?;
+
     let in_use = |error| {
         CommandError::environment(format!("cannot listen on this machine: {error}"))
             .hint("choose another port with `--port`")
@@ -66,6 +68,7 @@ pub(super) fn exec(
             args.port.unwrap_or_default(),
         )))
         .map_err(in_use)?;
+
     let (wishes, wished) = mpsc::channel();
     let proxy = Proxy {
         secret: uuid::Uuid::new_v4().simple().to_string(),
@@ -82,6 +85,7 @@ pub(super) fn exec(
         "the dashboard; open this address in a browser, and press Ctrl-C to stop",
     );
     runtime.spawn(serve(listener, Arc::new(proxy)));
+
     // The connection to the cluster belongs to this thread.
     for (request, answer) in wished {
         let response = match cluster.call(async |client| client.get_page(request.clone()).await) {
@@ -133,6 +137,7 @@ impl Proxy {
         if let Err(reason) = check_site(&request, "http", |host| LOCAL_HOSTS.contains(&host)) {
             return refuse(&reason.to_string());
         }
+
         let (secret, name) = request
             .uri()
             .path()
@@ -145,6 +150,7 @@ impl Proxy {
         {
             return refuse("Open the whole address that `runi dashboard` has printed.");
         }
+
         if let Some(asset) = asset(name) {
             return asset;
         }
@@ -157,6 +163,7 @@ impl Proxy {
                 ),
             );
         }
+
         let (answer, answered) = oneshot::channel();
         let _ = self.wishes.send((
             GetPageRequest {

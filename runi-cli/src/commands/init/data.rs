@@ -51,12 +51,14 @@ pub(super) fn infer(
                 .or_insert(found);
         }
     }
+
     if datasets.is_empty() {
         return Err(
             CommandError::usage("these paths do not contain any data files")
                 .hint("use .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow files"),
         );
     }
+
     let name = std::path::absolute(target)
         .ok()
         .and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
@@ -64,6 +66,7 @@ pub(super) fn infer(
         "[workspace]\nname = {:?}\n",
         name.unwrap_or_else(|| "workspace".to_owned())
     );
+
     let mut written = vec![(".gitignore".to_owned(), ".runi/\nout/\n".to_owned())];
     for dataset in datasets.values() {
         let view = snake_case(&dataset.name);
@@ -83,6 +86,7 @@ pub(super) fn infer(
             );
         }
     }
+
     written.push(("Runi.toml".to_owned(), manifest));
     Ok(Inferred {
         files: written,
@@ -125,6 +129,7 @@ impl Dataset {
             .unwrap_or_else(|| absolute.clone())
             .to_string_lossy()
             .replace('\\', "/");
+
         let location = Location::from_path(path.as_str()).ok_or_else(|| {
             CommandError::usage(format!(
                 "the format of `{}` cannot be detected",
@@ -132,6 +137,7 @@ impl Dataset {
             ))
             .hint("use a .csv, .tsv, .json, .jsonl, .xlsx, .parquet or .arrow file")
         })?;
+
         let name = path
             .rsplit('/')
             .next()
@@ -147,6 +153,7 @@ impl Dataset {
         } else {
             contract_name(&words)
         };
+
         Ok(Self {
             name,
             path,
@@ -169,6 +176,7 @@ impl Dataset {
                     true => glob.push('*'),
                 }
             }
+
             let glob = glob
                 .replace("*-*-*", "*")
                 .replace("*-*", "*")
@@ -179,6 +187,7 @@ impl Dataset {
                 format!("{folder}/{glob}")
             }
         };
+
         if pattern(&self.path) == pattern(&other.path) {
             self.path = pattern(&self.path);
         }
@@ -205,6 +214,7 @@ impl Dataset {
         let format = Format::guess(&name, &[]).ok_or_else(|| {
             CommandError::usage(format!("the format of `{name}` cannot be detected"))
         })?;
+
         let mut imported = import(format, &input)?;
         imported
             .contracts
@@ -217,9 +227,11 @@ impl Dataset {
                 .iter_mut()
                 .for_each(|field| field.rules = FieldRules::default());
         }
+
         for loss in &imported.losses {
             shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
         }
+
         let text = write::file(&imported.contracts)
             .map_err(|error| CommandError::problems(error.to_string()))?;
         // The first word is the empty cell, which stays null.

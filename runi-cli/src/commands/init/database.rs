@@ -29,6 +29,7 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
         )
         .hint(format!("leave it out, and set the variable `{variable}`")));
     }
+
     let name = url
         .split('?')
         .next()
@@ -42,6 +43,7 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
             password: None,
         },
     )]);
+
     let settings = format!("[env.dev.connections.{name}]\nurl = {url:?}\n");
     let others = Databases::new(logins.clone(), SecretOrigins::new(), target.to_owned());
     let (ty, contracts) =
@@ -61,6 +63,7 @@ pub(super) fn of_server(target: &Path, url: &str, shell: &Shell) -> Result<Infer
                 )
             }
         };
+
     workspace(
         &Origin {
             arguments: format!("type={ty}, connection={name}"),
@@ -91,6 +94,7 @@ pub(super) fn of_file(
         .or_else(|| file.file_name().map(Path::new))
         .map(text)
         .unwrap_or_default();
+
     // Only an environment may refer to files outside of the workspace.
     let bind = |contract: &String| {
         let view = snake_case(contract);
@@ -107,6 +111,7 @@ pub(super) fn of_file(
         .map(bind)
         .collect::<Vec<_>>()
         .join("\n");
+
     let origin = Origin {
         name: workspace_name(target),
         arguments: format!("type={}, path={path:?}", system.name()),
@@ -138,11 +143,13 @@ fn workspace(
     for loss in &imported.losses {
         shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
     }
+
     let manifest = format!("[workspace]\nname = {name:?}\n\n{settings}");
     let mut written = vec![
         (".gitignore".to_owned(), ".runi/\nout/\n".to_owned()),
         ("Runi.toml".to_owned(), manifest),
     ];
+
     for mut contract in imported.contracts {
         let Some(table) = contracts
             .iter()
@@ -153,6 +160,7 @@ fn workspace(
         };
         // The database checks them, and a scenario would need the other tables.
         contract.references.clear();
+
         let (view, contract_name) = (snake_case(&contract.name), contract.name.clone());
         let text =
             write::file(&[contract]).map_err(|error| CommandError::problems(error.to_string()))?;
@@ -161,9 +169,11 @@ fn workspace(
              @source({arguments}, table={table:?}, contract={contract_name}) as {view}\n  \
              @sink(type=parquet, path=\"out/{view}.parquet\", contract={contract_name})\n"
         );
+
         written.push((format!("contracts/{view}.contract"), text));
         written.push((format!("features/{view}.dsl"), feature));
     }
+
     Ok(Inferred {
         files: written,
         found: plural(contracts.len() as u64, "table"),

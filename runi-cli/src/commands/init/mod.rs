@@ -90,6 +90,7 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
         shell.print(&lines.join("\n"));
         return Ok(Exit::Ok);
     }
+
     let target = global.directory().join(&args.path);
     if !args.from.is_empty() {
         let Inferred { files, found } = infer(&target, &args.from, None, global, shell)?;
@@ -101,6 +102,7 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
         created(&args.path, files.len(), &["check", "run"], shell);
         return Ok(Exit::Ok);
     }
+
     let Some(template) = TEMPLATES
         .iter()
         .find(|template| template.name == args.template)
@@ -110,12 +112,14 @@ pub(super) fn exec(args: &InitArgs, global: &Global, shell: &Shell) -> Result<Ex
                 .hint("`runi init --list` lists all templates"),
         );
     };
+
     refuse_existing(&target, template.files.iter().map(|(path, _)| *path))?;
     let name = workspace_name(&target);
     for (path, text) in template.files {
         let text = workflow::with_released_action(text, release::REPOSITORY);
         write_new(&target.join(path), &text.replace("my-workspace", &name))?;
     }
+
     created(
         &args.path,
         template.files.len(),
@@ -150,6 +154,7 @@ pub(super) fn infer(
     {
         return topics::infer(target, from, shell);
     }
+
     if let [url] = from
         && let Some(url) = url
             .to_str()
@@ -157,11 +162,13 @@ pub(super) fn infer(
     {
         return database::of_server(target, url, shell);
     }
+
     if let [file] = from
         && let Some(system) = crate::database_tables::system_of(&global.directory().join(file))
     {
         return database::of_file(target, system, &global.directory().join(file), shell);
     }
+
     data::infer(target, from, rows, global, shell)
 }
 

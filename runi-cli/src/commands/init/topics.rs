@@ -27,6 +27,7 @@ pub(super) fn infer(
         (".gitignore".to_owned(), ".runi/\nout/\n".to_owned()),
         ("Runi.toml".to_owned(), manifest),
     ]);
+
     let mut read = 0;
     for topic in kafka.topics(CONNECTION)? {
         let skip = |why: &str| shell.status(Tone::Warn, "Skipped", &format!("`{topic}`: {why}"));
@@ -42,6 +43,7 @@ pub(super) fn infer(
                     continue;
                 }
             };
+
         let Some(mut contract) = imported.contracts.into_iter().next() else {
             continue;
         };
@@ -54,6 +56,7 @@ pub(super) fn infer(
             skip(&format!("another topic has the contract `{name}`"));
             continue;
         }
+
         for loss in &imported.losses {
             shell.warn(&format!("not imported: {}: {}", loss.at, loss.message));
         }
@@ -61,6 +64,7 @@ pub(super) fn infer(
             .fields
             .iter_mut()
             .for_each(|field| for_delta(&mut field.ty));
+
         let feature = format!(
             "Feature: {name}\n\nScenario: Load {view}\n  \
              @source(type=kafka, connection={CONNECTION}, topic={topic:?}, format={format}, contract={name}) as {view}\n  \
@@ -74,6 +78,7 @@ pub(super) fn infer(
         ]);
         read += 1;
     }
+
     if read == 0 {
         return Err(CommandError::usage("no topic has a schema or JSON objects")
             .hint("for Avro and Protobuf, add the address of the registry"));
@@ -108,6 +113,7 @@ fn connect(target: &Path, from: &[PathBuf]) -> Result<(Kafka, String), CommandEr
         return Err(CommandError::usage("a user needs a secret, which only a workspace can name")
             .hint("run `runi init --template empty`, add the connection to `Runi.toml`, and run `runi contract gen --connection NAME`"));
     }
+
     let usage = || {
         CommandError::usage("the addresses are invalid")
             .hint("write `--from kafka://host:9092`, and perhaps `http://registry:8081` after it")
@@ -119,6 +125,7 @@ fn connect(target: &Path, from: &[PathBuf]) -> Result<(Kafka, String), CommandEr
         }
         _ => return Err(usage()),
     };
+
     let mut manifest = format!(
         "[workspace]\nname = {:?}\n\n[env.dev.connections.{CONNECTION}]\nurl = {url:?}\n",
         workspace_name(target)
@@ -128,6 +135,7 @@ fn connect(target: &Path, from: &[PathBuf]) -> Result<(Kafka, String), CommandEr
             .iter()
             .map(|registry| format!("registry = {registry:?}\n")),
     );
+
     let login = KafkaLogin {
         brokers: Brokers::parse(url).ok_or_else(usage)?,
         password: None,

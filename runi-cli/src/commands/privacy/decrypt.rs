@@ -59,6 +59,7 @@ pub(crate) fn exec(
         ))
         .hint("name the contract of the sink that has written the file"));
     }
+
     let root = workspace::root(global)?;
     let mut file = args
         .out
@@ -68,6 +69,7 @@ pub(crate) fn exec(
     let location = workspace::data_location(global, &args.data, args.file_key.as_ref())?;
     let (keys, missing) = keys(&workspace, &args.key, &root)?;
     let spec = SourceSpec::of(&args.data, &location, None, &root);
+
     let explain = |error: EngineError| {
         let needs_key = matches!(
             &error,
@@ -82,6 +84,7 @@ pub(crate) fn exec(
             .map(ToString::to_string);
         reasons.fold(CommandError::from(&error), CommandError::hint)
     };
+
     let mut rows = Decryption::open(
         &workspace::connectors(&workspace, &root),
         &spec,
@@ -92,6 +95,7 @@ pub(crate) fn exec(
     for drift in rows.drift() {
         shell.warn(&drift.to_string());
     }
+
     while let Some(lines) = rows.next_lines().map_err(explain)? {
         match &mut file {
             Some(file) => file.write(&lines)?,
@@ -116,10 +120,12 @@ fn keys(
         .chain(of_herds)
         .collect();
     let origins = workspace::secrets(workspace, earlier.iter().chain(current.iter().copied()));
+
     let mut keys = earlier
         .iter()
         .map(|key| encryption_key(key, &origins, root))
         .collect::<Result<Vec<_>, _>>()?;
+
     let mut missing = Vec::new();
     for key in current {
         match encryption_key(key, &origins, root) {
@@ -127,6 +133,7 @@ fn keys(
             Err(error) => missing.push(error),
         }
     }
+
     match missing.pop() {
         Some(error) if keys.is_empty() => Err(error.into()),
         last => Ok((keys, missing.into_iter().chain(last).collect())),

@@ -91,6 +91,7 @@ pub(crate) fn work(
     let shell = site.shell;
     // Programs can ask a cluster without this command.
     check_value(&erasure.value)?;
+
     let (workspace, mut pipelines) = site.select(&[])?;
     let (name, mut other_readers) = (&workspace.manifest().name, Vec::new());
     if let Some(job) = site.job {
@@ -109,6 +110,7 @@ pub(crate) fn work(
             .into_iter()
             .partition(|pipeline| pipeline.herd_in(name) == job.herd);
     }
+
     let request = Request {
         contract: erasure.contract.clone(),
         field: erasure.field.clone(),
@@ -119,6 +121,7 @@ pub(crate) fn work(
         is_preview: !erasure.yes,
         other_readers,
     };
+
     let options = options(&workspace, &pipelines, erasure.yes, site)?;
     let mut report = erase(&pipelines, &request, &options).map_err(explain)?;
     add_unsearched(&mut report, &workspace, &request, site);
@@ -127,6 +130,7 @@ pub(crate) fn work(
     } else {
         shell.print(&to_text(&report))
     }
+
     let removed = plural(report.places.iter().map(|place| place.removed).sum(), "row");
     let open = report
         .places
@@ -141,6 +145,7 @@ pub(crate) fn work(
         ),
         false => format!("searched by `{}`", report.subject),
     };
+
     if erasure.yes {
         report.record(&options.root)?;
         let log = if site.job.is_some() {
@@ -160,6 +165,7 @@ pub(crate) fn work(
     {
         shell.help("add `--yes` to delete these rows permanently");
     }
+
     if report.not_reached.is_empty()
         && report
             .places
@@ -170,6 +176,7 @@ pub(crate) fn work(
             "no location has this value; unless the person was erased before, check how it is spelled",
         );
     }
+
     if report.is_complete() {
         return Ok(Exit::Ok);
     }
@@ -202,6 +209,7 @@ pub(crate) fn options(
     options.project.clone_from(&workspace.manifest().name);
     options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
     options.interrupt = interrupt_flag();
+
     if writes {
         let mut swept = sweep(&options.root, &options.connectors)?;
         // Its rows would appear later.
@@ -234,12 +242,14 @@ fn request(args: &EraseArgs, shell: &Shell) -> Result<Erasure, CommandError> {
             .hint(EXAMPLE)
             .hint("put a value with spaces into quotes"));
     }
+
     let text = value.map_or_else(|| read_value(shell), |value| Ok(value.to_owned()))?;
     // Some editors start a file with a byte order mark.
     let value = text
         .trim_start_matches('\u{feff}')
         .trim_end_matches(['\r', '\n']);
     check_value(value)?;
+
     Ok(Erasure {
         herd: args.herd.clone().unwrap_or_default(),
         contract: contract.to_owned(),
@@ -312,6 +322,7 @@ fn to_text(report: &Report) -> String {
             .chain(counts)
             .collect()
     };
+
     let rows: Vec<Vec<String>> = report.places.iter().map(row).collect();
     let mut text = table(
         &[
@@ -325,6 +336,7 @@ fn to_text(report: &Report) -> String {
         &[false, false, true, true, true, true],
         &rows,
     );
+
     if !report.keys.is_empty() {
         let _ = writeln!(
             text,
@@ -333,6 +345,7 @@ fn to_text(report: &Report) -> String {
             quoted_list(&report.keys)
         );
     }
+
     let of_places = |lines: fn(&PlaceReport) -> &Vec<String>| -> Vec<String> {
         report
             .places
@@ -356,6 +369,7 @@ fn to_text(report: &Report) -> String {
         ("Notes", of_places(|place| &place.notes)),
         ("Not searched", report.not_searched.clone()),
     ];
+
     for (title, lines) in sections.iter().filter(|(_, lines)| !lines.is_empty()) {
         let _ = writeln!(
             text,
@@ -381,6 +395,7 @@ fn add_unsearched(report: &mut Report, workspace: &Workspace, request: &Request,
             quoted_list(&others)
         ));
     }
+
     let herds = Vec::from_iter(
         request
             .other_readers
@@ -394,6 +409,7 @@ fn add_unsearched(report: &mut Report, workspace: &Workspace, request: &Request,
             quoted_list(&herds)
         ));
     }
+
     if let Some(job) = site.job {
         report.id.clone_from(&job.id);
         report.not_reached.extend_from_slice(&job.not_reached);

@@ -107,6 +107,7 @@ impl<'a> Runner<'a> {
                 goes_on
             }
         };
+
         let mut text = String::new();
         for line in lines {
             text.push_str(&line.map_err(CommandError::io("read", "the standard input"))?);
@@ -123,6 +124,7 @@ impl<'a> Runner<'a> {
     fn line(&self, session: &mut Session, line: &str) -> Result<bool, CommandError> {
         let reply = session.run(line, self.origin, &self.stop);
         let reply = reply.map_err(|error| explained(error, line, self.origin.width()))?;
+
         let (shell, width) = (self.shell, self.origin.width());
         match (&reply.output, self.origin.args.format) {
             (Output::Quit, _) => return Ok(false),
@@ -151,6 +153,7 @@ impl<'a> Runner<'a> {
                 }
             }
         }
+
         for note in &reply.notes {
             match note {
                 Note::Info(text) => shell.note(text),
@@ -166,6 +169,7 @@ impl<'a> Runner<'a> {
 fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> CommandError {
     let mut message = error.message;
     let line = render::harmless(&line.trim().replace('\n', " "));
+
     if let Some(culprit) = error.culprit.filter(|culprit| !culprit.is_empty()) {
         let is_word = |c: char| c.is_alphanumeric() || c == '_';
         let parts = line
@@ -176,6 +180,7 @@ fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> Comma
                 || !(before.ends_with(is_word)
                     || rest.split_at(culprit.len()).1.starts_with(is_word))
         };
+
         if let Some((before, rest)) = parts.into_iter().find(is_whole) {
             let room = width.unwrap_or(usize::MAX) - 2;
             let skipped = if line.chars().count() > room {
@@ -184,6 +189,7 @@ fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> Comma
                 0
             };
             let before: String = before.chars().skip(skipped).collect();
+
             let marks = format!(
                 "{}{}",
                 " ".repeat(console::measure_text_width(&before)),
@@ -196,6 +202,7 @@ fn explained(error: runi_repl::Error, line: &str, width: Option<usize>) -> Comma
             );
         }
     }
+
     CommandError {
         code: error.code,
         hints: error.help.into_iter().collect(),

@@ -39,6 +39,7 @@ impl Origin {
             workspace::root(global)
                 .map_err(|error| error.hint("or name a file, as in `runi repl trades.csv`"))?;
         }
+
         for path in args
             .data
             .iter_mut()
@@ -50,6 +51,7 @@ impl Origin {
                 .canonicalize()
                 .map_err(CommandError::io("read", path.clone()))?;
         }
+
         Ok(Self {
             args,
             global: global.clone(),
@@ -88,6 +90,7 @@ impl Origin {
         let is_json = self.args.format == DataFormat::Json;
         let (workspace, mut pipelines) =
             workspace::select_pipelines(&self.global, &self.args.select, is_json, shell)?;
+
         let mut chosen = BTreeSet::new();
         for pipeline in &mut pipelines {
             let Some(unit) = pipeline.interval else {
@@ -103,6 +106,7 @@ impl Origin {
                 chosen.insert(interval.to_string());
             }
         }
+
         if chosen.is_empty() && self.args.start.is_some() {
             return Err(CommandError::ignored_flag(
                 "--start",
@@ -114,6 +118,7 @@ impl Origin {
                 "the interval is {interval}; `--start` chooses another one"
             ));
         }
+
         Ok(Catalog::of_workspace(
             pipelines,
             workspace.environment().plugins.clone(),
@@ -154,6 +159,7 @@ impl Origin {
             .map(PathBuf::as_path)
             .filter(|path| path.is_absolute())
             .chain([self.global.directory()]);
+
         let mut names = BTreeSet::new();
         for root in places
             .filter_map(WorkingCopy::find)
@@ -166,6 +172,7 @@ impl Origin {
                 .iter()
                 .flat_map(|entry| entry.binding.contract.sensitive_fields())
                 .collect();
+
             // An error in a contract can lose a label, and one in a scenario can lose a column that is computed from a label.
             let loses_names = |path: &str| path.ends_with(".contract") || !labeled.is_empty();
             if let Some(error) = workspace
@@ -182,6 +189,7 @@ impl Origin {
                     root.display()
                 )));
             }
+
             names.extend(labeled);
             for pipeline in workspace
                 .pipelines(&*workspace::engine(), &[])
@@ -196,6 +204,7 @@ impl Origin {
                 names.extend(pipeline.raw_quarantine.then(|| "record".to_owned()));
             }
         }
+
         Ok(names)
     }
 }

@@ -79,6 +79,7 @@ fn serve(
         let Some(rows) = session.preview(&line, ROWS, &is_old) else {
             continue;
         };
+
         let (lines, _) = render::table(&rows, shared.origin.width().map(|width| width - 1));
         let (faint, normal) = if has_colors {
             ("\x1b[2m", "\x1b[0m")
@@ -90,6 +91,7 @@ fn serve(
             .take(LINES)
             .flat_map(|line| ["\x1b[B\r\x1b[K", line])
             .collect();
+
         let _no_key = lock.lock().unwrap_or_else(PoisonError::into_inner);
         if !is_old.load(Relaxed) {
             // The first sequence saves the position of the cursor, and the last one restores it.

@@ -145,6 +145,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
         CommandError::environment(format!("cannot use the terminal: {error}"))
             .hint("pass the lines with `-c`")
     };
+
     let shared = Arc::new(Shared {
         origin: runner.origin.clone(),
         loaded: OnceLock::new(),
@@ -157,6 +158,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
     thread
         .spawn(move || loader.load())
         .map_err(CommandError::io("start", "a thread"))?;
+
     let config = Config::builder()
         .completion_type(CompletionType::List)
         .completion_show_all_if_ambiguous(true);
@@ -167,6 +169,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
             .build(),
     )
     .map_err(broken)?;
+
     let has_room = std::io::stdout().is_terminal()
         && console::Term::stdout()
             .size_checked()
@@ -184,12 +187,14 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
         shared: Arc::clone(&shared),
         previews: previews.clone(),
     }));
+
     let history = History::open()
         .inspect_err(|error| shell.warn(&format!("the history is not saved: {error}")))
         .ok();
     for line in history.iter().flat_map(|(_, lines)| lines) {
         editor.add_history_entry(line).map_err(broken)?;
     }
+
     shell.message("Type `:help`, or press Tab.");
     let mut is_first = true;
     loop {
@@ -211,6 +216,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
             }
             Err(error) => return Err(broken(error)),
         };
+
         let messages = shared.loaded.wait();
         if std::mem::take(&mut is_first) && !messages.is_empty() {
             shell.error_text(messages);
@@ -220,6 +226,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
             Ok(session) => session,
             Err(exit) => return Ok(exit),
         };
+
         // The line can read a sensitive column of the last result, or make a new one.
         let was_private = session.is_private(&line, false);
         let outcome = runner.line(&mut session, &line);
@@ -231,6 +238,7 @@ pub(super) fn run(runner: &Runner<'_>) -> Result<Exit, CommandError> {
             // The session can go on without its history.
             let _ = history.add(&line);
         }
+
         *shared.session() = Ok(session);
         match outcome {
             Ok(true) => {}

@@ -22,6 +22,7 @@ pub(crate) fn check_flags(args: &RunArgs, pipelines: &[Pipeline]) -> Result<(), 
             error.hint("delete its outputs for a full refresh, or select only the other scenarios")
         );
     }
+
     // Without names, the command follows the streams among all scenarios.
     let needs_all = args.follow && !args.scenarios.is_empty()
         || (args.follow || args.close) && stream.is_none();
@@ -68,6 +69,7 @@ pub(crate) fn exec(
             }));
         }
         drop(sender);
+
         for (outcome, wait) in batches {
             exports.batch(&outcome.record);
             match serde_json::to_string(&outcome.record) {
@@ -93,6 +95,7 @@ pub(crate) fn exec(
                 );
             }
         }
+
         let exits = streams.into_iter().filter_map(|stream| {
             stream
                 .join()

@@ -252,6 +252,7 @@ pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
             "the outputs of a run that ended while it published them; `runi runs` lists it",
         );
     }
+
     for unfinished in &swept.publishes.unfinished {
         // The scenarios that use these outputs report this as their error.
         shell.warn(&format!(
@@ -259,6 +260,7 @@ pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
             unfinished.message
         ));
     }
+
     for (slug, output) in &swept.publishes.refused {
         if let Some(message) = output.reason.message() {
             let error = CommandError::new(Exit::Refused, format!("`{}` {message}", output.path))
@@ -269,6 +271,7 @@ pub(super) fn print_swept(swept: &SweepReport, shell: &Shell) {
             });
         }
     }
+
     if swept.files > 0 {
         shell.status(
             Tone::Note,
@@ -430,6 +433,7 @@ fn run_with_progress(
         },
     )?;
     exports.end();
+
     if not_run > NOT_RUN_SHOWN {
         shell.status(
             Tone::Warn,
@@ -437,6 +441,7 @@ fn run_with_progress(
             &format!("{} more", not_run - NOT_RUN_SHOWN),
         );
     }
+
     if summary
         .not_run
         .iter()
@@ -471,6 +476,7 @@ fn sign_runs(
             );
         }
     }
+
     Ok(())
 }
 

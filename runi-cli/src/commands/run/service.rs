@@ -29,6 +29,7 @@ struct Progress {
 
 pub(super) fn exec(pipeline: &Pipeline, options: &RunOptions, shell: &Shell) -> Exit {
     shell.status(Tone::Note, "Following", &format!("`{}`", pipeline.slug));
+
     let progress = RefCell::new(Progress::default());
     let mut on_batch = |outcome: RunOutcome, _: Option<Duration>| {
         // Another run writes to the same table at this moment.
@@ -44,9 +45,11 @@ pub(super) fn exec(pipeline: &Pipeline, options: &RunOptions, shell: &Shell) -> 
             .interrupt
             .fetch_or(progress.failure.is_some(), Relaxed);
     };
+
     follow_watched(pipeline, options, &mut on_batch, &mut |stream| {
         progress.borrow_mut().watch(stream, shell)
     });
+
     let mut progress = progress.into_inner();
     progress.print(shell);
     // A run that is stopped before its first step has not shown that the scenario works.
@@ -71,18 +74,21 @@ impl Progress {
             .iter()
             .chain(&error)
             .for_each(|error| _ = shell.error(&error.into()));
+
         if record.status == RunStatus::Failed {
             self.failure = Some(error.map_or(Exit::Problems, |error| error.blame().into()));
         } else if self.logged.is_none_or(|logged| logged.elapsed() >= LOGS) {
             self.logged = Some(Instant::now());
             shell.message(batch_line(&record).trim_end());
         }
+
         if !quarantined.is_empty() {
             self.report.quarantined = quarantined
                 .iter()
                 .filter_map(|example| serde_json::to_value(example).ok())
                 .collect();
         }
+
         match self.report.runs.first_mut() {
             Some(sum) => add_batch(sum, record),
             None => self.report.runs.push(record),
@@ -131,6 +137,7 @@ fn add_batch(sum: &mut RunRecord, batch: RunRecord) {
     if !batch.drift.is_empty() {
         sum.drift = batch.drift;
     }
+
     let lost = batch
         .alerts
         .into_iter()
@@ -142,9 +149,11 @@ fn add_batch(sum: &mut RunRecord, batch: RunRecord) {
         |a, b| a.on == b.on && a.target == b.target,
         |known, alert| *known = alert,
     );
+
     if batch.status != RunStatus::Succeeded {
         return;
     }
+
     (sum.positions, sum.batch) = (batch.positions, batch.batch);
     merge(
         &mut sum.stages,
@@ -152,6 +161,7 @@ fn add_batch(sum: &mut RunRecord, batch: RunRecord) {
         |a, b| a.name == b.name,
         add_stage,
     );
+
     for (files, more) in [
         (&mut sum.inputs, batch.inputs),
         (&mut sum.outputs, batch.outputs),

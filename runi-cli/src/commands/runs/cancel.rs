@@ -37,6 +37,7 @@ pub(super) fn exec(
                 .await
         })
     };
+
     if args.all {
         let runs = unfinished(&cluster, &found)?;
         runs.iter().try_for_each(|run| cancel(run).map(drop))?;
@@ -51,6 +52,7 @@ pub(super) fn exec(
         );
         return Ok(Exit::Ok);
     }
+
     let run = cancel(&found)?;
     match run.cancelled_by.is_empty() {
         true => shell.note(&format!("`{}` had already {}", run.scenario, state(&run))),

@@ -29,6 +29,7 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
         id: id.clone(),
         follow: args.follow,
     };
+
     let mut printed = 0_usize;
     let run = loop {
         let (login, mut read) = (cluster.login(), 0);
@@ -42,6 +43,7 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
             }
             read += part.text.len();
         };
+
         let result = cluster.read(async |client| client.read_log(request.clone()).await, print);
         printed = printed.max(read);
         // If the log has ended because the login has expired, this call renews it.
@@ -51,6 +53,7 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
             break result.and(run)?;
         }
     };
+
     // A job has no log, and only whoever has started it gets its report.
     if run.job().is_some() {
         match cluster
@@ -62,6 +65,7 @@ pub(super) fn exec(args: &LogsArgs, global: &Global, shell: &Shell) -> Result<Ex
         }
         return Ok(Exit::Ok);
     }
+
     // What `runi run` would have printed.
     if let Ok(record) = serde_json::from_str::<RunRecord>(&run.record) {
         shell.print(&to_text(&record));

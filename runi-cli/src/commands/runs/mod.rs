@@ -175,6 +175,7 @@ fn list_cluster(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit,
         page_size,
         ..ListRunsRequest::default()
     };
+
     let (cluster, mut runs) = (Cluster::connect()?, Vec::new());
     loop {
         let page = cluster.call(async |client| client.list_runs(request.clone()).await)?;
@@ -189,6 +190,7 @@ fn list_cluster(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exit,
         }
         request.page_token = page.next_page_token;
     }
+
     runs.truncate(args.last.get());
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&runs))?,
@@ -292,6 +294,7 @@ fn list_intervals(args: &RunsArgs, global: &Global, shell: &Shell) -> Result<Exi
             span.code.clone().unwrap_or_default(),
         ]
     };
+
     match args.format {
         DataFormat::Json => shell.print_json(&spans)?,
         DataFormat::Human if spans.is_empty() => shell.note("no output has an interval yet"),
@@ -328,6 +331,7 @@ fn list(records: &[RunRecord]) -> String {
             ]
         })
         .collect();
+
     table(
         &[
             "run",

@@ -31,6 +31,7 @@ pub(super) fn exec(
         scenarios: args.scenarios.clone(),
         resume,
     };
+
     for schedule in Cluster::connect()?
         .call(async |client| client.pause_schedules(request.clone()).await)?
         .schedules

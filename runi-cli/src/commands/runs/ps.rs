@@ -39,6 +39,7 @@ pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit
             .as_ref()
             .is_none_or(|wanted| wanted == environment)
     };
+
     if args.schedules || args.late {
         let request = ListSchedulesRequest { workspace };
         let mut schedules = cluster
@@ -47,6 +48,7 @@ pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit
         schedules.retain(|schedule| {
             is_wanted(&schedule.environment) && (!args.late || schedule.late_seconds > 0)
         });
+
         match args.format {
             DataFormat::Json => shell.print_json(&json::list(&schedules))?,
             DataFormat::Human if !schedules.is_empty() => {
@@ -63,6 +65,7 @@ pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit
             Exit::Ok
         });
     }
+
     let request = ListScenariosRequest { workspace };
     let mut scenarios = cluster
         .call(async |client| client.list_scenarios(request.clone()).await)?
@@ -71,6 +74,7 @@ pub(super) fn exec(args: &PsArgs, global: &Global, shell: &Shell) -> Result<Exit
         .first()
         .map(|scenario| scenario.environment.clone());
     scenarios.retain(|scenario| is_wanted(&scenario.environment));
+
     match args.format {
         DataFormat::Json => shell.print_json(&json::list(&scenarios))?,
         DataFormat::Human if !scenarios.is_empty() => {

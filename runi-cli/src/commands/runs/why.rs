@@ -36,9 +36,11 @@ pub(super) fn exec(args: &WhyArgs, global: &Global, shell: &Shell) -> Result<Exi
                 .await
         })?
         .decisions;
+
     if args.format == DataFormat::Json {
         return shell.print_json(&serde_json::json!({ "run": json::value(&run), "decisions": json::list(&decisions) })).map(|()| Exit::Ok);
     }
+
     for event in &run.events {
         let time = time(event.time);
         shell.print(&format!("{time}  {}", event.message));
@@ -48,6 +50,7 @@ pub(super) fn exec(args: &WhyArgs, global: &Global, shell: &Shell) -> Result<Exi
         else {
             continue;
         };
+
         let indent = " ".repeat(time.len() + 4);
         for agent in decision.agents.iter().take(AGENTS) {
             shell.print(&format!("{indent}`{}` {}", agent.agent, agent.verdict));
@@ -65,6 +68,7 @@ pub(super) fn exec(args: &WhyArgs, global: &Global, shell: &Shell) -> Result<Exi
             ));
         }
     }
+
     run.usage
         .iter()
         .filter_map(usage)

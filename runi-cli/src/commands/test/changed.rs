@@ -50,6 +50,7 @@ pub(super) fn report(
     if matches!(format, TestFormat::Human | TestFormat::Json) {
         return error;
     }
+
     let outcome = Outcome::Broken {
         message: error.message.clone(),
     };
@@ -59,6 +60,7 @@ pub(super) fn report(
         place: format!("{MANIFEST}:1"),
         outcome,
     };
+
     super::print(
         &[TestRuns::once(result, Duration::ZERO)],
         format,

@@ -79,6 +79,7 @@ pub(super) fn report(
         // The runner of GitHub reads `##[command]` anywhere in a line of the log.
         TestFormat::Github => shell.message(&coverage.to_text().replace("##[", "## [")),
     }
+
     let out = report_directory(suite.root, &args.coverage_out)?;
     write(
         &out,
@@ -99,6 +100,7 @@ pub(super) fn report(
             args.coverage_out.display()
         ),
     );
+
     let mut exit = Exit::Ok;
     for Minimum { kind, percent } in &args.fail_under {
         let share = coverage.share(*kind);
@@ -119,5 +121,6 @@ pub(super) fn report(
             exit = Exit::Problems;
         }
     }
+
     Ok(exit)
 }

@@ -104,6 +104,7 @@ pub(super) fn entries(tests: &[TestRuns]) -> Vec<Entry> {
             problem,
         }
     };
+
     tests.iter().map(entry).collect()
 }
 
@@ -191,6 +192,7 @@ pub(super) fn markdown(tests: &[TestRuns]) -> String {
         },
         counts(tests)
     );
+
     while let Some(test) = failed.next_if(|_| out.len() < MARKDOWN_BYTES) {
         let _ = write!(out, "\n{}", test.result.to_markdown());
         if test.flaky {
@@ -201,6 +203,7 @@ pub(super) fn markdown(tests: &[TestRuns]) -> String {
             );
         }
     }
+
     match failed.count() {
         0 => out,
         hidden => format!("{out}\n… and {hidden} more, which `runi test` shows\n"),

@@ -105,8 +105,10 @@ fn test(
         )
         .hint("`runi test` without names runs all tests"));
     }
+
     let selected = tests.len();
     narrow(&mut tests, suite, args, global, shell)?;
+
     let results = if args.goldens.update || args.goldens.review {
         let mut results: Vec<TestResult> = suite
             .run_all(&tests, Repeat::Times(1))
@@ -122,6 +124,7 @@ fn test(
         suite.run_all(&tests, args.repeat.map_or(Repeat::Failures, Repeat::Times))
     };
     print(&results, args.format, suite.root, shell)?;
+
     let passed: Vec<&Test<'_>> = tests
         .iter()
         .zip(&results)
@@ -138,6 +141,7 @@ fn test(
         "Tested",
         &format!("{} in {}", formats::counts(&results), elapsed(start)),
     );
+
     if args.artifact.is_none() {
         args.goldens.hint(
             results
@@ -148,9 +152,11 @@ fn test(
             shell,
         );
     }
+
     if !args.coverage.coverage {
         return Ok(exit);
     }
+
     // Synthetic rows reach much, but nobody has said what they should become.
     let passed: Vec<&Test<'_>> = passed
         .into_iter()
@@ -234,6 +240,7 @@ fn with_suite<T>(
     let (workspace, mut selected) =
         workspace::select(global, &[], true, format == TestFormat::Json, shell)?;
     let root = workspace::root(global)?;
+
     if !selected.is_ready() {
         // An empty report would look as if nothing had failed.
         if !matches!(format, TestFormat::Human | TestFormat::Json) {
@@ -252,6 +259,7 @@ fn with_suite<T>(
             &selected.errors,
         )));
     }
+
     if let Some(artifact) = artifact {
         artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
     }
@@ -293,6 +301,7 @@ fn narrow(
         args.partition
             .is_none_or(|partition| partition.has(&test.name))
     });
+
     if let Some(revision) = &args.changed_since {
         let all = tests.len();
         changed::retain(tests, suite, revision, args.synthetic.requested(), global)

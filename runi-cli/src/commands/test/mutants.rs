@@ -46,6 +46,7 @@ fn test(
         .transpose()
         .map_err(|error| changed::report(error, args.format, suite, shell))?
         .unwrap_or_default();
+
     let mut mutants = match Mutants::find(*suite, &selection, &known) {
         Ok(mutants) => mutants,
         Err(failed) => {
@@ -67,11 +68,13 @@ fn test(
             return Ok(Exit::Problems);
         }
     };
+
     if let Some(partition) = args.partition {
         mutants.keep_only(partition);
     }
     let count = mutants.count() as u64;
     shell.status(Tone::Note, "Testing", &plural(count, "mutant"));
+
     let bar = if shell.shows_progress() {
         ProgressBar::new(count)
     } else {
@@ -82,12 +85,14 @@ fn test(
     {
         bar.set_style(style.progress_chars("=> "));
     }
+
     let report = mutants.run(&|| bar.inc(1));
     bar.finish_and_clear();
     let report = report.map_err(|message| {
         CommandError::environment(format!("a mutant could not be tested: {message}"))
             .hint("check that the temporary directory has free space")
     })?;
+
     match args.format {
         TestFormat::Human => shell.print(&report.to_text()),
         TestFormat::Json => shell.print_json(&report)?,
@@ -101,6 +106,7 @@ fn test(
         )),
         TestFormat::Markdown => shell.print(&markdown(&report)),
     }
+
     let (tone, exit) = if report.is_ok() {
         (Tone::Good, Exit::Ok)
     } else {
@@ -143,6 +149,7 @@ fn entries(report: &Report) -> Vec<Entry> {
             problem,
         }
     };
+
     let survived = |survivor: &Survivor| {
         mutant(
             survivor,
@@ -153,6 +160,7 @@ fn entries(report: &Report) -> Vec<Entry> {
             }),
         )
     };
+
     let untested = |untested: &Untested| {
         let Untested {
             kind,
@@ -172,6 +180,7 @@ fn entries(report: &Report) -> Vec<Entry> {
             problem,
         }
     };
+
     let caught = report.caught.iter().map(|caught| mutant(caught, None));
     report
         .survivors

@@ -91,6 +91,7 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
         .filter(|(_, runs)| runs.result.is_ok())
         .map(|(test, _)| test)
         .collect();
+
     if passed.len() < tests.len() {
         // The outputs of a scenario that is known to be wrong must not become expectations.
         let failed = plural((tests.len() - passed.len()) as u64, "test");
@@ -99,6 +100,7 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
         ))
         .hint("`runi test` shows why"));
     }
+
     // It expects what the contracts say, so it does not notice a mistake in them or in a step.
     let passed: Vec<&Test<'_>> = passed
         .into_iter()
@@ -110,6 +112,7 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
         &Coverage::measure(suite, &selection, &passed),
         args.synthetic.settings(),
     );
+
     for example in &proposals.examples {
         let covers: String = example
             .covers
@@ -128,6 +131,7 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
         .unreached
         .iter()
         .for_each(|item| shell.note(&format!("no example reaches {}", describe(item))));
+
     let count = plural(proposals.examples.len() as u64, "example");
     if proposals.examples.is_empty() {
         let why = if proposals.unreached.is_empty() {
@@ -138,6 +142,7 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
         shell.note(why);
         return Ok(Exit::Ok);
     }
+
     if !args.goldens.yes && !can_ask() {
         shell.note(&format!("nothing was written, because Runi can only ask in a terminal; add `--yes` to write {count}"));
         return Ok(Exit::Differences);
@@ -150,6 +155,7 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
     {
         return Ok(Exit::Differences);
     }
+
     let mut changes = Vec::new();
     let texts = proposals.files(suite).map_err(|path| {
         CommandError::problems(format!(
@@ -168,6 +174,7 @@ fn write(suite: &Suite<'_>, args: &TestArgs, shell: &Shell) -> Result<Exit, Comm
         }
         changes.push((file, new));
     }
+
     changes
         .iter()
         .try_for_each(|(file, new)| files::write(file, new))?;

@@ -65,6 +65,7 @@ impl UpdateArgs {
             if pending.is_empty() {
                 return Ok(());
             }
+
             let goes_on = if self.review {
                 review(&mut updates, &pending, results, shell)?
             } else {
@@ -75,6 +76,7 @@ impl UpdateArgs {
                     "the golden at {place} reads an updated file; run `runi test`"
                 ));
             }
+
             if !goes_on {
                 return Ok(());
             }
@@ -105,6 +107,7 @@ impl UpdateArgs {
                 return Ok(false);
             }
         }
+
         pending.iter().for_each(|at| updates.accept(results, *at));
         Ok(true)
     }
@@ -175,5 +178,6 @@ fn review(
             }
         }
     }
+
     Ok(true)
 }

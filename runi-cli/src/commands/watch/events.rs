@@ -101,6 +101,7 @@ impl Events<'_> {
             counts(results),
             elapsed(start)
         );
+
         self.print(event, |shell| {
             shell.status(
                 if tested.is_ok() {

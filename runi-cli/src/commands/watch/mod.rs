@@ -57,6 +57,7 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
     check_threads()?;
     let root = workspace::root(global)?;
     let (workspace, report) = workspace::check(global)?;
+
     // Mistakes in the command end it. Later, an edit can cause the same errors, and the next one can correct them.
     if args.run && !args.yes {
         runs::check_environment(&workspace)?;
@@ -64,6 +65,7 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
     if !report.has_errors() {
         Selection::select(&workspace, &args.names)?;
     }
+
     let interrupt = interrupt_flag();
     exit_when_overdue(Arc::clone(&interrupt));
     let mut watch = Watch {
@@ -81,6 +83,7 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
         root,
         interrupt: Arc::clone(&interrupt),
     };
+
     let stops = || interrupt.load(Relaxed) || shell.is_closed();
     let mut next = Some(BTreeSet::new());
     while let Some(changed) = next {
@@ -92,6 +95,7 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
         }
         next = watch.edits.next(&watch.inputs, &stops);
     }
+
     watch.events.stopped();
     Ok(Exit::Ok)
 }
@@ -113,6 +117,7 @@ impl Watch<'_> {
     fn round(&mut self) -> Result<bool, CommandError> {
         let report = self.workspace.check(workspace::engine)?;
         self.events.checked(&report);
+
         let start = Instant::now();
         self.inputs.extend(&self.workspace, std::iter::empty());
         let selection = Selection::select(&self.workspace, &self.args.names);
@@ -137,10 +142,12 @@ impl Watch<'_> {
                 (results, !self.edits.are_waiting(&self.inputs))
             },
         )?;
+
         let Some(tested) = tested.ok().filter(|_| !self.interrupt.load(Relaxed)) else {
             return Ok(false);
         };
         self.events.tested(&tested, start);
+
         // What an earlier version of the workspace has read or written no longer counts.
         self.inputs = Inputs::default();
         self.inputs.extend(&self.workspace, self.tests.data());
@@ -153,6 +160,7 @@ impl Watch<'_> {
         if !self.args.yes {
             runs::check_environment(&self.workspace)?;
         }
+
         let selection = Selection::select(&self.workspace, &self.args.names)?;
         let mut pipelines =
             self.runs
@@ -165,6 +173,7 @@ impl Watch<'_> {
             self.runs.done(&pipeline.slug);
             false
         });
+
         if pipelines.is_empty() {
             return Ok(true);
         }
@@ -172,6 +181,7 @@ impl Watch<'_> {
             .iter()
             .flat_map(|pipeline| &pipeline.alerts)
             .for_each(|alert| self.inputs.add_output(&self.workspace, &alert.target));
+
         let options = RunOptions {
             interrupt: Arc::clone(&self.interrupt),
             ..RunOptions::new(&self.root, file_connectors())

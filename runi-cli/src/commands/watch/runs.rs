@@ -42,6 +42,7 @@ pub(super) fn obstacle(
             "`{slug}`: it is a stream; `runi run {slug}` continues it"
         ));
     }
+
     // A place of its own takes all outputs of an environment, but not its alerts.
     let sinks = pipeline
         .sinks
@@ -60,6 +61,7 @@ pub(super) fn obstacle(
                 || Path::new(path).has_root()
                 || path.split('/').any(|name| name == ".."))
     })?;
+
     Some(format!(
         "`{slug}`: it {verb} a location outside the workspace; `--yes` allows this"
     ))

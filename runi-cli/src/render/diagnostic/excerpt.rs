@@ -36,6 +36,7 @@ impl Excerpt {
             .iter()
             .map(|label| (label.offset(), label.offset() + label.len()))
             .collect();
+
         let mut shown = String::with_capacity(text.len());
         let mut lines = Vec::new();
         let mut start = 0;
@@ -58,10 +59,12 @@ impl Excerpt {
             shown.push_str(line.get(body.len()..).unwrap_or_default());
             start += line.len();
         }
+
         let new_offset = |offset: usize| {
             let line = lines.iter().rev().find(|line| line.start <= offset)?;
             Some(line.at + offset.clamp(line.from, line.to) - line.from)
         };
+
         let first = labels.iter().position(LabeledSpan::primary).unwrap_or(0);
         let mut primary = None;
         for (at, label) in labels.iter_mut().enumerate() {
@@ -77,6 +80,7 @@ impl Excerpt {
                     .map_or(0, |line| from - line.start);
                 primary = Some((new_from, column));
             }
+
             let span = SourceSpan::new(new_from.into(), new_to.saturating_sub(new_from));
             *label = if label.primary() {
                 LabeledSpan::new_primary_with_span(label.label().map(str::to_owned), span)
@@ -84,6 +88,7 @@ impl Excerpt {
                 LabeledSpan::new_with_span(label.label().map(str::to_owned), span)
             };
         }
+
         Self {
             name: name.to_owned(),
             text: shown,
@@ -129,6 +134,7 @@ impl SourceCode for Excerpt {
             }
             _ => contents.column(),
         };
+
         let (data, place, line, count) = (
             contents.data(),
             *contents.span(),

@@ -134,6 +134,7 @@ impl MietteReport {
                 span(&label.place)?,
             ))
         }));
+
         let mut help: Vec<String> = Vec::new();
         let own_excerpt = excerpt(&diagnostic.place, source, &mut labels);
         if own_excerpt.is_none() && !diagnostic.place.path.is_empty() {
@@ -152,6 +153,7 @@ impl MietteReport {
                     Applicability::DisplayOnly => None,
                 }),
         );
+
         Self {
             message: diagnostic.message.clone(),
             code: diagnostic.code.clone(),

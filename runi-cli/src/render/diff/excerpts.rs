@@ -22,6 +22,7 @@ pub(super) fn to_text(diff: &Diff, color: bool) -> String {
     for unchecked in &diff.unchecked {
         let _ = writeln!(out, "  not checked: {unchecked}");
     }
+
     let mut items: Vec<&ItemDiff> = diff.items.iter().collect();
     items.sort_by_key(|item| {
         item.findings
@@ -32,6 +33,7 @@ pub(super) fn to_text(diff: &Diff, color: bool) -> String {
     for item in items {
         renderer.render_item(item, &mut out);
     }
+
     for drift in &diff.drift {
         let mark = mark(&drift.decision());
         let LiveDrift {
@@ -52,6 +54,7 @@ pub(super) fn to_text(diff: &Diff, color: bool) -> String {
         }
         out.push('\n');
     }
+
     for problem in &diff.all_problems() {
         let _ = writeln!(
             out,
@@ -83,6 +86,7 @@ impl DiffRenderer<'_> {
             .as_ref()
             .or(item.path_before.as_ref())
             .map_or("", String::as_str);
+
         let _ = write!(out, "{kind} {} ({path})", item.item.name);
         match (item.status, &item.path_before) {
             (Status::Added, _) => out.push_str(", new"),
@@ -96,6 +100,7 @@ impl DiffRenderer<'_> {
             let _ = write!(out, ", {versions}");
         }
         out.push('\n');
+
         for finding in &item.findings {
             let text = self
                 .diagnostics
@@ -113,6 +118,7 @@ impl DiffRenderer<'_> {
             Decision::Warned => Severity::Warning,
             Decision::Accepted { .. } | Decision::Allowed => Severity::Note,
         };
+
         let (now, then) = (
             change.after.as_ref().map(place),
             change.before.as_ref().map(|span| self.old(span)),
@@ -124,6 +130,7 @@ impl DiffRenderer<'_> {
             }],
             _ => Vec::new(),
         };
+
         let mut notes = vec![format!(
             "consumers: {}, producers: {}, {} bump",
             change.consumer, change.producer, finding.bump
@@ -147,6 +154,7 @@ impl DiffRenderer<'_> {
                     .map(|sample| format!("{}: {}", sample_position(sample), sample.value)),
             );
         }
+
         Diagnostic {
             code: change.rule.id.to_owned(),
             severity,
@@ -211,6 +219,7 @@ fn affected(hits: &[Hit]) -> Vec<String> {
         } else {
             format!("`{}`", hit.column)
         };
+
         lines.insert((
             hit.distance,
             format!(
@@ -219,6 +228,7 @@ fn affected(hits: &[Hit]) -> Vec<String> {
             ),
         ));
     }
+
     let all = lines.len();
     let mut out: Vec<String> = lines
         .into_iter()

@@ -66,14 +66,17 @@ pub(super) fn to_text(diff: &Diff) -> String {
             .iter()
             .map(|what| Block::note(format!("  not checked: {what}"))),
     );
+
     // Blocks of the same importance keep their order.
     blocks.sort_by_key(|block| Reverse(block.importance));
     let has_changes = diff.differs();
     let hidden = shorten(&mut blocks);
+
     let lines = blocks
         .into_iter()
         .flat_map(|block| std::iter::once(block.line).chain(block.details));
     let mut out: String = lines.map(|line| format!("{line}\n")).collect();
+
     if !hidden.is_empty() {
         let counts = by_decision(
             hidden
@@ -90,6 +93,7 @@ pub(super) fn to_text(diff: &Diff) -> String {
             hidden.iter().map(Block::count).sum::<usize>()
         ));
     }
+
     if has_changes {
         out.push_str("`runi diff -v` shows everything, with excerpts of both versions\n");
     }
@@ -108,6 +112,7 @@ fn shorten(blocks: &mut Vec<Block>) -> Vec<Block> {
         None => false,
     };
     let listed = blocks.iter().take(LISTED).take_while(fits).count();
+
     let mut seen = BTreeSet::new();
     for (index, block) in blocks.iter_mut().enumerate() {
         // The same help is printed once.
@@ -120,6 +125,7 @@ fn shorten(blocks: &mut Vec<Block>) -> Vec<Block> {
             None => block.details.clear(),
         }
     }
+
     let more = blocks.iter().skip(listed).take_while(|block| {
         let rest = left.checked_sub(rows(&block.line));
         left = rest.unwrap_or(left);
@@ -140,6 +146,7 @@ fn problems(diff: &Diff) -> Vec<Block> {
             .or_else(|| diff.sources_before.get(path))
             .map(ToString::to_string)
     };
+
     let block = |problem: Diagnostic| {
         let (mark, importance) = if problem.is_error() {
             ("×", importance(&Decision::Denied))
@@ -163,12 +170,14 @@ fn problems(diff: &Diff) -> Vec<Block> {
                 .collect(),
         }
     };
+
     diff.all_problems().into_iter().map(block).collect()
 }
 
 /// All changes and all drift.
 fn changes(diff: &Diff) -> Vec<Block> {
     let locator = Locator::new(diff);
+
     let mut groups: Vec<Vec<&Finding>> = Vec::new();
     // The groups of each message.
     let mut known: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
@@ -194,10 +203,12 @@ fn changes(diff: &Diff) -> Vec<Block> {
             }
         }
     }
+
     let mut blocks: Vec<Block> = groups
         .iter()
         .filter_map(|group| change(group, &locator))
         .collect();
+
     blocks.extend(diff.drift.iter().map(|drift| {
         let decision = drift.decision();
         let line = format!(
@@ -241,6 +252,7 @@ fn change(findings: &[&Finding], locator: &Locator<'_>) -> Option<Block> {
         first_names(findings.iter().map(|other| subject(other))),
         change.message
     );
+
     let mut details = Vec::new();
     if *decision != Decision::Allowed {
         details.extend(
@@ -259,6 +271,7 @@ fn change(findings: &[&Finding], locator: &Locator<'_>) -> Option<Block> {
     } else if !finding.help.is_empty() {
         details.push(format!("{HELP}{}", finding.help));
     }
+
     let decisions = findings
         .iter()
         .map(|finding| finding.decision.clone())
@@ -289,6 +302,7 @@ fn facts(findings: &[&Finding], locator: &Locator<'_>) -> Vec<String> {
     let Some(finding) = findings.first() else {
         return facts;
     };
+
     match locator.locate(finding).filter(|_| findings.len() == 1) {
         Some(Location::After(span)) => facts.push(format!("{}:{}", span.path, span.start.line)),
         Some(Location::Before(span)) => facts.push(format!(
@@ -297,6 +311,7 @@ fn facts(findings: &[&Finding], locator: &Locator<'_>) -> Vec<String> {
         )),
         None => {}
     }
+
     for (side, verdict) in [
         ("consumers", finding.change.consumer),
         ("producers", finding.change.producer),
@@ -308,6 +323,7 @@ fn facts(findings: &[&Finding], locator: &Locator<'_>) -> Vec<String> {
     if let Some(against) = &finding.against {
         facts.push(format!("found against {against}"));
     }
+
     let scenarios: BTreeSet<&str> = findings
         .iter()
         .flat_map(|finding| &finding.impact)

@@ -77,6 +77,7 @@ impl Report {
             rows: rows.into_iter().map(|row| row.cells).collect(),
             gaps,
         };
+
         Self {
             title: format!("Evidence for {}", framework.title()),
             notice: NOTICE,
@@ -137,6 +138,7 @@ impl Report {
             NOTICE.replace(". ", ".\n"),
             self.scope()
         );
+
         for control in self.controls {
             let _ = writeln!(text, "\n{}  {}", control.id, control.title);
             for (at, exhibit) in self.exhibits_of(control) {
@@ -144,6 +146,7 @@ impl Report {
             }
             let _ = writeln!(text, "  Runi cannot see {}.", control.unseen);
         }
+
         for (at, exhibit) in self.exhibits.iter().enumerate() {
             let (gaps, table) = (
                 indent(&exhibit.gaps.join("\n"), 2),

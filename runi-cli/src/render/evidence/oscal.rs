@@ -35,6 +35,7 @@ fn token(control: &Control) -> String {
 pub(crate) fn oscal(report: &Report) -> Value {
     let (plan, ids): (_, Vec<String>) =
         (new_id(), report.exhibits.iter().map(|_| new_id()).collect());
+
     let observation = |control: &Control| {
         let evidence = |(at, exhibit): (usize, &Exhibit)| {
             Some(json!({ "href": format!("#{}", ids.get(at)?), "description": exhibit.summary() }))
@@ -50,6 +51,7 @@ pub(crate) fn oscal(report: &Report) -> Value {
             "remarks": format!("Runi cannot see {}.", control.unseen),
         })
     };
+
     // Descriptions are Markdown. In a block of code, no name can become markup.
     let resource = |(id, exhibit): (&String, &Exhibit)| {
         json!({
@@ -67,11 +69,13 @@ pub(crate) fn oscal(report: &Report) -> Value {
         .map(resource)
         .chain([no_plan])
         .collect();
+
     let controls: Vec<Value> = report
         .controls
         .iter()
         .map(|control| json!({ "control-id": token(control) }))
         .collect();
+
     json!({ "assessment-results": {
         "uuid": new_id(),
         "metadata": {

@@ -24,6 +24,7 @@ pub(crate) fn to_text(report: &PrivacyReport) -> String {
     if report.fields.is_empty() {
         return format!("{NO_FIELDS}\n");
     }
+
     let mut out = format!(
         "Environment {}, {}\n\nSensitive fields\n",
         report.environment, report.date
@@ -44,6 +45,7 @@ pub(crate) fn to_text(report: &PrivacyReport) -> String {
         ),
         2,
     ));
+
     if !report.inferences.is_empty() {
         out.push_str("\nWhat readers may work out from which rows there are\n");
         for inference in &report.inferences {
@@ -54,6 +56,7 @@ pub(crate) fn to_text(report: &PrivacyReport) -> String {
             );
         }
     }
+
     let _ = writeln!(out, "\n{RECORD}");
     for activity in &report.activities {
         let _ = writeln!(out, "\n  {}", title(activity));
@@ -61,6 +64,7 @@ pub(crate) fn to_text(report: &PrivacyReport) -> String {
             let _ = writeln!(out, "    {term}: {text}");
         }
     }
+
     let _ = writeln!(out, "\n{}", REMARKS.join("\n"));
     out
 }
@@ -127,6 +131,7 @@ fn describe(FieldOutput { exposure, via, .. }: &FieldOutput) -> String {
         Exposure::Quarantine { raw: true } => "the value, in rejected rows".to_owned(),
         Exposure::Quarantine { raw: false } => "nothing (rejected rows show `***`)".to_owned(),
     };
+
     via.as_ref()
         .map_or(shown.clone(), |via| format!("{shown} (from {via})"))
 }
@@ -155,6 +160,7 @@ fn facts(activity: &Activity) -> Vec<(&'static str, String)> {
         path,
         ..
     } = activity;
+
     let entry = |key: &str, text: String| match missing.contains(&key) {
         true if matches!(key, "controller" | "officer") => {
             format!(
@@ -169,6 +175,7 @@ fn facts(activity: &Activity) -> Vec<(&'static str, String)> {
     };
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
     let list = |values: &Option<Vec<String>>| join(values.iter().flatten().cloned());
+
     let category = |name: &String| match SPECIAL.contains(&name.as_str()) {
         true => format!("{name} (special category, article 9)"),
         false => name.clone(),
@@ -185,6 +192,7 @@ fn facts(activity: &Activity) -> Vec<(&'static str, String)> {
             true => reader.role.clone(),
             false => format!("{} ({})", reader.role, reader.members.join(", ")),
         });
+
     vec![
         (
             "Controller",

@@ -36,6 +36,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
     let table: Arc<dyn TableProvider> =
         Arc::new(StreamingTable::try_new(schema, vec![Arc::new(panicking)]).unwrap());
     let tables = [("t".to_owned(), table)];
+
     let query = QueryNode {
         sql: "select id from t".to_owned(),
         uses: None,
@@ -50,6 +51,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
             QueryPlan::new(&session, "", &query, &tables).unwrap(),
         ))
     };
+
     let tree = |root, waits_for| TreeLayout {
         root: NodeId(root),
         nodes: Vec::new(),
@@ -71,6 +73,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         reference_sets: BTreeMap::new(),
         data_sinks: Vec::new(),
     };
+
     let context = RunContext {
         slices: BTreeMap::new(),
         start: None,
@@ -95,6 +98,7 @@ fn executor() -> (Executor, Vec<TreeInput>) {
         interrupt: Arc::new(AtomicBool::new(false)),
         failed: AtomicBool::new(false),
     };
+
     let settings = ExecutorSettings {
         pipeline: Arc::new(Pipeline::new(
             "",

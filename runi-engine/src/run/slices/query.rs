@@ -107,6 +107,7 @@ impl RemoteQuery {
         let (empty, views): (Vec<_>, Vec<_>) = in_order
             .map(|(schema, rows)| (RecordBatch::new_empty(schema), rows))
             .unzip();
+
         let workers = remote.slice.workers.unwrap_or(workers);
         let connection = Arc::new(remote.start(
             Work::Query(QueryWork {
@@ -118,6 +119,7 @@ impl RemoteQuery {
             }),
             &empty,
         )?);
+
         let (results, receiver) = mpsc::channel(DEPTH);
         let shared = Arc::new((Mutex::new(receiver), Closing(Arc::clone(&connection))));
         // The result is complete when the slice says so, even if a view is not.
@@ -130,6 +132,7 @@ impl RemoteQuery {
                 let _ = errors.blocking_send(Err(error));
             }
         })?;
+
         spawn(move || {
             match receive_result(&remote, &connection, &schema, |batch| {
                 results.blocking_send(Ok(batch)).is_ok()
@@ -138,6 +141,7 @@ impl RemoteQuery {
                 Err(error) => drop(results.blocking_send(Err(error))),
             }
         })?;
+
         let part = |_| {
             let batches = futures::stream::unfold(Arc::clone(&shared), |shared| async move {
                 let mut receiver = shared.0.lock().await;
@@ -198,6 +202,7 @@ fn receive_result(
             .map(|field| field.data_type().clone())
             .collect::<Vec<_>>()
     };
+
     loop {
         let batches = match remote.answer(connection)? {
             (Answer::Done { left_out }, _) => return Ok(left_out),
@@ -237,6 +242,7 @@ pub(super) fn serve(
             ));
         }
     }
+
     let plan = QueryPlan::new(
         &session(task, work.workers, work.batch_rows, evaluation, directory)?,
         &task.step,
@@ -252,6 +258,7 @@ pub(super) fn serve(
             .map(|(name, _)| plan.reads(name))
             .sum();
     }
+
     compute(connection, &task.step, plan, feeds, work, directory)
 }
 
@@ -292,11 +299,13 @@ fn compute(
         receive_view(connection, feed)?;
     }
     streamed.iter().for_each(|feed| feed.stream(workers));
+
     let (left_out, is_closed, runtime) = (
         Arc::clone(&plan.left_out),
         Notify::new(),
         start_workers(workers)?,
     );
+
     std::thread::scope(|scope| {
         let _closing = Closing(connection);
         let listen = || {
@@ -313,6 +322,7 @@ fn compute(
         std::thread::Builder::new()
             .spawn_scoped(scope, listen)
             .map_err(EngineError::engine("cannot start a thread"))?;
+
         let answer =
             async { send_result(connection, plan.execute(step, row_bytes, batch_rows)?).await };
         let result = runtime.block_on(async {
@@ -327,6 +337,7 @@ fn compute(
             })
             .map_err(Failure::of);
         let _ = wire::send(connection, &answer, &[]);
+
         // The thread that listens may wait until somebody takes its rows.
         runtime.shutdown_background();
         streamed.iter().for_each(FeedWriter::stop_reading);

@@ -80,6 +80,7 @@ fn output(applied: Applied, batches: Vec<RecordBatch>, input: &Rows) -> Option<S
             origin: input.origin.as_ref().map(|origin| origin.take(positions)),
         })
     };
+
     let rows = next()?;
     let failed = applied.failed.into_iter().map(|(reasons, policy)| {
         Some(FailedRows {
@@ -106,6 +107,7 @@ pub(super) fn serve(
         .first()
         .ok_or_else(|| EngineError::bug("cannot prepare a step", "its input is missing"))?;
     let step = RowStep::compile(node, &input.schema(), evaluation)?;
+
     loop {
         for batch in wire::receive::<()>(connection).map_err(run_is_gone)?.1 {
             let chunk = Chunk {
@@ -119,6 +121,7 @@ pub(super) fn serve(
                 failed,
                 violations,
             } = step.apply(Rows::from_chunk(batch, chunk))?;
+
             let mut batches = Vec::new();
             for rows in std::iter::once(&rows).chain(failed.iter().map(|failed| &failed.rows)) {
                 let position = |row| {
@@ -134,6 +137,7 @@ pub(super) fn serve(
                     positions.map_err(EngineError::engine("cannot number the rows of a step"))?,
                 ]);
             }
+
             let failed = failed
                 .into_iter()
                 .map(|failed| (failed.reasons, failed.policy))

@@ -179,6 +179,7 @@ impl StreamBatch {
                         error: why.error().to_owned(),
                     }]
                 };
+
                 let mut builder = context.quarantine();
                 builder.push_rows(
                     &source.stage.name,
@@ -237,6 +238,7 @@ impl StreamBatch {
         let outputs = self
             .files
             .complete(outputs, self.change.next.as_ref(), context)?;
+
         // No batch of a stream repeats the one before, even if it has equal rows.
         let identity = self
             .change
@@ -247,6 +249,7 @@ impl StreamBatch {
             inputs: digest.clone(),
             scenario: digest,
         });
+
         Ok((
             outputs,
             Batch {

@@ -52,9 +52,11 @@ impl Clock {
         if time > limit + MINUTE {
             return;
         }
+
         let time = time.min(limit);
         self.heard = now.0;
         let jumped = self.jumped.take();
+
         match (self.newest, jumped) {
             (Some(newest), _) if time <= newest.saturating_add(JUMP) => {
                 self.newest = Some(newest.max(time))

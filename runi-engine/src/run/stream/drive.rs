@@ -34,6 +34,7 @@ pub(crate) fn catch_up(
                 progress: &options.progress,
             });
         };
+
         let Some(outcome) = stream.step(Duration::ZERO, &mut starts) else {
             continue;
         };
@@ -64,6 +65,7 @@ pub fn follow_watched(
 ) -> Option<Blame> {
     let mut stream = Stream::new(pipeline, options.clone(), true);
     let mut backoff = BATCH_RETRY.backoff();
+
     while !options.interrupt.load(Relaxed) {
         let started = Instant::now();
         let mut until = started + TICK;
@@ -88,6 +90,7 @@ pub fn follow_watched(
             }
             None => {}
         }
+
         if let Some(open) = &stream.open {
             on_step(open.progress(pipeline, &open.committed));
         }
@@ -95,5 +98,6 @@ pub fn follow_watched(
             std::thread::sleep(Duration::from_millis(20));
         }
     }
+
     None
 }

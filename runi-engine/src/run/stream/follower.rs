@@ -72,6 +72,7 @@ impl Follower {
             .contract
             .clone()
             .ok_or_else(|| EngineError::bug("cannot follow a table", "it has no contract"))?;
+
         let spec = SourceSpec::of(
             &node.name,
             &source.location,
@@ -84,6 +85,7 @@ impl Follower {
             .changes()
             .ok_or_else(|| StorageError::no_connector(&source.location))?
             .open_feed(&spec, &series(&options.project, pipeline))?;
+
         let scenario = scenario_digest(pipeline);
         let stored = state
             .sources
@@ -97,6 +99,7 @@ impl Follower {
             }
             _ => None,
         };
+
         Ok(Some(Self {
             node: node.id,
             name: node.name.clone(),
@@ -149,6 +152,7 @@ impl Follower {
             Some(&self.binding.contract),
             &options.root,
         );
+
         let lost = |why: String| {
             let (address, slug) = (&self.location.path, &pipeline.slug);
             let next = format!(
@@ -160,6 +164,7 @@ impl Follower {
                 message: format!("cannot follow `{address}`: {why}; {next}"),
             })
         };
+
         if let Some(cursor) = &self.cursor {
             let changes = options.stream.batch_records.clamp(1, i32::MAX as usize);
             let bounds = Bounds {
@@ -178,6 +183,7 @@ impl Follower {
         {
             return Err(lost(why));
         }
+
         Ok((self.feed.snapshot(&spec, &options.interrupt)?, true))
     }
 
@@ -198,6 +204,7 @@ impl Follower {
             .reload
             .take()
             .map(|why| format!("the whole table is read again, because {why}"));
+
         SourceBatch {
             node: self.node,
             name: self.name.clone(),
@@ -235,6 +242,7 @@ impl Open<'_> {
                 return Ok(None);
             }
         }
+
         let started = Instant::now();
         let (
             Changes {
@@ -252,6 +260,7 @@ impl Open<'_> {
         } else {
             Instant::now() + started.elapsed()
         };
+
         let passed = cursor
             .offset
             .saturating_sub(table.cursor.as_ref().map_or(0, |before| before.offset));
@@ -261,6 +270,7 @@ impl Open<'_> {
         if !commits && follows {
             return Ok(None);
         }
+
         let followed = Some(Followed {
             cursor: cursor.clone(),
             scenario: table.scenario.clone(),
@@ -282,6 +292,7 @@ impl Open<'_> {
             sources: vec![source],
             ..State::default()
         };
+
         let mut pipeline = pipeline.clone();
         for sink in pipeline
             .sinks
@@ -296,6 +307,7 @@ impl Open<'_> {
         let files = self
             .outputs
             .name_files(&mut pipeline, self.committed.batches + 1);
+
         let source = table.batch(rows, count, warnings);
         let is_logged = commits && (!follows || !is_quiet || is_snapshot);
         let states =
@@ -304,6 +316,7 @@ impl Open<'_> {
             (table.cursor, self.must_commit, self.committed_at) =
                 (Some(cursor), false, Instant::now());
         }
+
         let record = self.progress(&pipeline, &self.committed);
         let mut batch = StreamBatch::new(
             vec![source],

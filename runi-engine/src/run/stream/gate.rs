@@ -168,6 +168,7 @@ impl Gate {
         let Some((earliest, latest)) = times().min().zip(times().max()) else {
             return Ok(());
         };
+
         // Rows without a time leave with the next batch, so the disk would not help them.
         let kept = if self.memory.bytes() < self.limits.cache_bytes || latest == UNTIMED {
             let buffers = rows.buffers();
@@ -180,6 +181,7 @@ impl Gate {
         } else {
             Kept::Disk(self.spill.write(&rows, &failures)?)
         };
+
         self.len += entries.len();
         self.chunks.push(Chunk {
             part,
@@ -232,6 +234,7 @@ impl Gate {
                     .map(|entry| (entry.key, entry.time))
                     .collect();
                 events.sort_unstable();
+
                 // Times are rounded, so rows that are exactly one gap apart wait together.
                 let sessions = events.chunk_by(|(key, time), (next_key, next)| {
                     key == next_key && *next <= time.saturating_add(micros(*gap))
@@ -267,6 +270,7 @@ impl Gate {
                     }
                     Kept::Disk(spilled) => Released::Spilled(spilled.clone(), fed),
                 });
+
             self.len -= chunk.entries.len();
             chunk.entries.retain(|entry| !cut.ends(entry));
             chunk.entries.shrink_to_fit();
@@ -278,6 +282,7 @@ impl Gate {
                 .min()
                 .unwrap_or(i64::MAX);
         }
+
         for chunk in self.chunks.extract_if(.., |chunk| chunk.entries.is_empty()) {
             if let Kept::Memory { buffers, .. } = &chunk.kept {
                 self.memory.remove(buffers);

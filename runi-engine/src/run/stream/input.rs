@@ -150,6 +150,7 @@ pub(super) fn take(
             records,
         });
     }
+
     let of = |failed: &CellFailures| {
         indices
             .iter()
@@ -163,6 +164,7 @@ pub(super) fn take(
             rows: of(failed),
         })
         .collect();
+
     let rows = rows
         .take(&UInt32Array::from(indices))
         .map_err(EngineError::engine("cannot release rows"))?;
@@ -210,6 +212,7 @@ impl Again {
                 _ => spans.push_back(span),
             }
         }
+
         Self {
             input: Arc::clone(input),
             part,
@@ -234,6 +237,7 @@ impl Again {
                 });
                 continue;
             };
+
             let Some(Decoded { rows, failures, .. }) = open.next_batch()? else {
                 open.source.reader.check_unchanged()?;
                 self.open = None;
@@ -242,6 +246,7 @@ impl Again {
             if rows.is_empty() {
                 continue;
             }
+
             let wanted: Vec<u32> = (0..)
                 .zip(offsets(&rows)?)
                 .filter(|(_, offset)| self.wanted.contains(*offset))

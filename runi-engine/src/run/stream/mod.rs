@@ -148,6 +148,7 @@ impl<'p> Stream<'p> {
         let prepared = self.prepare(wait).transpose()?;
         let mut options = self.options.clone();
         starts(&mut options);
+
         let (pipeline, batch) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
@@ -155,6 +156,7 @@ impl<'p> Stream<'p> {
                 return Some(run_batch(self.pipeline, &options, Err(error)));
             }
         };
+
         let mut outcome = run_batch(&pipeline, &options, Ok(Some(Arc::clone(&batch))));
         if batch.is_provisional {
             outcome.quarantined.clear();
@@ -162,6 +164,7 @@ impl<'p> Stream<'p> {
         if batch.is_logged {
             self.logged = Some(Instant::now());
         }
+
         self.open
             .take_if(|_| outcome.record.status != RunStatus::Succeeded);
         if let Some(open) = &mut self.open {
@@ -184,6 +187,7 @@ impl<'p> Stream<'p> {
         if options.interrupt.load(Relaxed) {
             return Err(EngineError::Interrupted);
         }
+
         let is_new = self.open.is_none();
         let open = match &mut self.open {
             Some(open) => open,
@@ -198,12 +202,14 @@ impl<'p> Stream<'p> {
                     .is_some_and(|logged| logged.elapsed() < HEARTBEAT),
             );
         }
+
         // The last batch was for final windows. If new records came first, they could keep the other windows waiting for ever.
         if !is_new && let Some(stale) = open.stale() {
             return open
                 .provisional(pipeline, options, &stale)
                 .map(|batch| Some(self.with_logging(batch, true)));
         }
+
         if follows && !is_new {
             let mut wait = if open.is_behind() {
                 Duration::ZERO
@@ -214,11 +220,13 @@ impl<'p> Stream<'p> {
                 .iter_mut()
                 .try_for_each(|source| source.look(std::mem::take(&mut wait), options))?;
         }
+
         let now = Now::new();
         open.read(now)?;
         let is_last = !follows && !open.is_behind();
         let before = open.closed;
         let cuts = open.advance(now, is_last && options.stream.closes);
+
         let has_read = open.sources.iter().any(Source::has_read);
         let is_due = open.must_commit
             || open
@@ -236,6 +244,7 @@ impl<'p> Stream<'p> {
                 .provisional(pipeline, options, &stale)
                 .map(|batch| Some(self.with_logging(batch, true)));
         }
+
         let commits = is_due || has_read && (is_last || open.committed_at.elapsed() >= HEARTBEAT);
         if !commits && !is_last {
             return Ok(None);
@@ -284,6 +293,7 @@ impl<'p> Open<'p> {
             .stream
             .as_ref()
             .ok_or_else(|| EngineError::bug("cannot follow a scenario", "it is not a stream"))?;
+
         recover(pipeline, options)?;
         let (mut outputs, committed) = Outputs::find(pipeline, options, repeats)?;
         let mut gap = outputs.gap(pipeline);
@@ -294,12 +304,14 @@ impl<'p> Open<'p> {
         if !outputs.is_later() && !outputs.is_ahead && !options.stream.accepts_gaps {
             outputs::check_not_renamed(pipeline, options)?;
         }
+
         let (state, is_changed) = committed.clone().fitted(
             pipeline,
             stream,
             outputs.is_later(),
             options.stream.accepts_gaps,
         )?;
+
         let limits = Limits::new(options, stream.sources.len());
         let follower = Follower::open(pipeline, &state, outputs.is_ahead, options)?;
         let mut sources = Vec::new();
@@ -324,6 +336,7 @@ impl<'p> Open<'p> {
             source.note_gap(gap.take());
             sources.push(source);
         }
+
         let watermark = state.closed.max(
             state
                 .provisional
@@ -412,6 +425,7 @@ impl<'p> Open<'p> {
         let Some(window) = self.window else {
             return self.sources.iter().map(|_| Cut::NOTHING).collect();
         };
+
         let is_crowded = self.is_crowded();
         // Files are not ordered by time, so a later one may have the first rows.
         let waits = !is_crowded && self.sources.iter().any(Source::has_unread_files);
@@ -427,6 +441,7 @@ impl<'p> Open<'p> {
             now,
         )
         .filter(|_| !waits);
+
         // A row also waits for the later rows that it can be joined with.
         let ahead = self
             .sources
@@ -438,6 +453,7 @@ impl<'p> Open<'p> {
                 .saturating_sub(micros(window.watermark))
                 .saturating_sub(ahead)
         });
+
         let mut after_all = None;
         if closes_all {
             let last = self
@@ -449,6 +465,7 @@ impl<'p> Open<'p> {
                 .map(|last| clock::after_windows_of(last, &window.kind))
                 .max(self.updates.as_ref().and_then(Updates::last_end));
         }
+
         self.watermark = self.watermark.max(watermark).max(after_all);
         let lateness = window
             .updates
@@ -462,6 +479,7 @@ impl<'p> Open<'p> {
             .map(|bound| closed_by(bound, &window.kind))
             .filter(|closed| Some(*closed) > self.closed);
         self.closed = self.closed.max(closed);
+
         self.sources
             .iter()
             .map(|source| {
@@ -533,6 +551,7 @@ impl<'p> Open<'p> {
                 )
             }
         };
+
         let slides = self.window.filter(
             |window| matches!(window.kind, WindowKind::Fixed { length, every } if length != every),
         );
@@ -546,6 +565,7 @@ impl<'p> Open<'p> {
             .zip(cuts)
             .map(|(source, cut)| source.release(cut, repeats))
             .collect::<Result<Vec<_>, _>>()?;
+
         let after = State {
             batches: self.committed.batches + u64::from(commits),
             read: self.committed.read + sources.iter().map(|source| source.read).sum::<u64>(),
@@ -568,8 +588,10 @@ impl<'p> Open<'p> {
                 .as_ref()
                 .map(|updates| updates.state(self.watermark)),
         };
+
         let unchanged = self.unchanged_tables(pipeline, &after).collect();
         let record = self.progress(pipeline, &after);
+
         let mut pipeline = pipeline.clone();
         let files = self
             .outputs
@@ -580,6 +602,7 @@ impl<'p> Open<'p> {
         replaced
             .iter()
             .for_each(|replaced| replaced.prepare(&mut pipeline));
+
         let states =
             commits.then(|| (std::mem::replace(&mut self.committed, after.clone()), after));
         (self.must_commit, self.committed_at) = (false, Instant::now());
@@ -626,6 +649,7 @@ fn keep_windows(pipeline: &mut Pipeline, name: &str, ends: &[(Option<i64>, i64)]
     ) else {
         return;
     };
+
     let ticks = |micros: i64| match unit {
         TimeUnit::Second => micros.div_euclid(1_000_000),
         TimeUnit::Millisecond => micros.div_euclid(1_000),
@@ -639,6 +663,7 @@ fn keep_windows(pipeline: &mut Pipeline, name: &str, ends: &[(Option<i64>, i64)]
             .unwrap_or_default();
         format!("({end} <= {}{after})", ticks(*last))
     };
+
     query.sql = format!(
         "select * from ({}) as \"#all\" where {}",
         query.sql,

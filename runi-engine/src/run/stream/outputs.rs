@@ -101,6 +101,7 @@ pub(super) fn check_not_renamed(
             _ => false,
         })
     };
+
     let sinks = pipeline
         .sinks
         .iter()
@@ -112,6 +113,7 @@ pub(super) fn check_not_renamed(
     let places: Vec<String> = sinks
         .map(|sink| recorded(options.connectors.written(&sink.location)))
         .collect();
+
     let mut tried = BTreeSet::new();
     // A damaged log must not stop a stream.
     for record in RunLog::at(&options.root).records().unwrap_or_default() {
@@ -125,6 +127,7 @@ pub(super) fn check_not_renamed(
             is_other && record.inputs.iter().any(is_read) && tried.insert(record.slug.clone())
         });
         let Some(place) = place else { continue };
+
         // The outputs may have been deleted since.
         let earlier = Pipeline {
             slug: record.slug,
@@ -164,6 +167,7 @@ impl Outputs {
             .iter()
             .any(|sink| has_position(sink) && sink.route != Route::Invalid);
         let own = at_least_once(pipeline).next().filter(|_| needs_own);
+
         let (mut tables, mut positions) = (Vec::new(), Vec::new());
         for sink in pipeline
             .sinks
@@ -175,6 +179,7 @@ impl Outputs {
                 tables.push((sink, stored(pipeline, sink, options)?));
                 continue;
             }
+
             let location = checkpoint_location(sink, &mark);
             let written = options.connectors.written(&location);
             if written.scheme().is_some() {
@@ -183,6 +188,7 @@ impl Outputs {
                     "a stream can only add files to a local directory; write `type=delta`",
                 ));
             }
+
             let path = options.root.join(&written.path);
             let position = read_position(&path, &sink.name)?;
             positions.push(PositionFile {
@@ -193,10 +199,12 @@ impl Outputs {
             });
             tables.push((sink, position));
         }
+
         let recent = tables
             .first()
             .map(|(_, position)| recent(position, options.stream.upkeep_batches))
             .unwrap_or_default();
+
         let (id, found) = match agree(
             &mut tables,
             repeats,
@@ -220,6 +228,7 @@ impl Outputs {
             }
             agreed => agreed?,
         };
+
         let is_ahead = tables.iter().any(|(_, position)| position.id != id);
         let ahead = tables
             .iter()
@@ -231,6 +240,7 @@ impl Outputs {
                 .stream
                 .map(|(before, after)| if position.id == id { after } else { before })
         });
+
         Ok((
             Self {
                 id,
@@ -397,12 +407,14 @@ impl Files {
                 || published.rows > 0
                 || next.is_some() && published.path.exists()
         });
+
         let Some(next) = next else { return Ok(outputs) };
         let text: ArrayRef = Arc::new(StringViewArray::from(vec![
             BASE64_STANDARD.encode(&next.bytes),
         ]));
         let row = RecordBatch::try_from_iter([("position", text)])
             .map_err(EngineError::engine("cannot store what the run has read"))?;
+
         for file in &self.positions {
             let sink = SinkNode {
                 name: file.sink.clone(),
@@ -445,6 +457,7 @@ fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
     struct Row {
         position: String,
     }
+
     // A pipe or a device would never end.
     let text = match path.symlink_metadata().and_then(|found| {
         if found.is_file() {
@@ -463,6 +476,7 @@ fn read_position(path: &Path, sink: &str) -> Result<Position, EngineError> {
         }
         text => text.map_err(EngineError::io("read", path))?,
     };
+
     let bytes = serde_json::from_slice::<Row>(&text)
         .ok()
         .and_then(|row| BASE64_STANDARD.decode(row.position).ok());

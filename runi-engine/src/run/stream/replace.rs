@@ -60,6 +60,7 @@ impl Replaced {
             .numbers()
             .map(|window| edge(self.grid, window))
             .collect();
+
         Box::new(Replacing {
             output,
             schema: Arc::clone(schema),

@@ -76,6 +76,7 @@ impl Source {
                 "a source or its contract is missing",
             )
         })?;
+
         let (key, root) = (options.connectors.key(&location)?, options.root.clone());
         let mut input = Input {
             slug: pipeline.slug.clone(),
@@ -89,6 +90,7 @@ impl Source {
         if let Some(logs) = options.connectors.get(input.spec().location)?.log() {
             input.log = Some(logs.open_log(&input.spec())?);
         }
+
         let held = std::mem::take(&mut state.held);
         let mut source = Self {
             node,
@@ -107,6 +109,7 @@ impl Source {
             unread: VecDeque::new(),
             news: News::default(),
         };
+
         source.look_and_restore(Duration::ZERO, held, options.stream.accepts_gaps, options)?;
         source.news.held_before = source.gate.len() as u64;
         Ok(source)
@@ -121,6 +124,7 @@ impl Source {
         let (Some(old), mut unread) = (old, BTreeSet::new()) else {
             return Ok(());
         };
+
         for (file, seen) in self
             .unread
             .iter()
@@ -139,6 +143,7 @@ impl Source {
             }
             unread.insert(&*file.name);
         }
+
         self.state.lacks(old, &unread).map_or(Ok(()), |lost| {
             Err(self.input.gone(format!(
                 "{lost} is gone, but only some of the outputs have its rows"
@@ -175,6 +180,7 @@ impl Source {
             .filter(|_| !held.is_empty())
             .map(|part| (part.name(), part))
             .collect();
+
         for (name, ranges) in held {
             let Some(part) = parts.get(&name) else {
                 let place = if self.input.log.is_some() {
@@ -188,6 +194,7 @@ impl Source {
                 ));
                 continue;
             };
+
             let available = if let Part::Partition(partition) = part {
                 self.available.get(partition).cloned()
             } else {
@@ -204,6 +211,7 @@ impl Source {
             }
             gaps.extend(again.missing());
         }
+
         if let Some(gap) = gaps.first().filter(|_| !accepts_gaps) {
             return Err(self.input.gone(gap.clone()));
         }
@@ -221,6 +229,7 @@ impl Source {
                 .entry(*partition)
                 .or_insert(available.start);
             let next = self.state.next.entry(*partition).or_insert(available.start);
+
             if *next > available.end {
                 gaps.push(format!("partition {partition} ends at offset {}, but the stream has read it up to {next}", available.end));
                 *next = available.start;
@@ -235,6 +244,7 @@ impl Source {
             }
             parts.push(Part::Partition(*partition));
         }
+
         parts
     }
 
@@ -251,6 +261,7 @@ impl Source {
             .values_mut()
             .for_each(|seen| _ = seen.gone.get_or_insert(now.0));
         self.unread.clear();
+
         // An empty file may just have been created.
         for file in files.into_iter().filter(|file| file.bytes > 0) {
             if self.privacy.shown_path(&self.input.name, &file.name) != *file.name {
@@ -265,6 +276,7 @@ impl Source {
                 self.unread.push_back(file);
                 continue;
             };
+
             let changed = changed(&file);
             let is_untouched =
                 seen.bytes == file.bytes && changed.is_some() && seen.changed == changed;
@@ -289,6 +301,7 @@ impl Source {
                 ));
             }
         }
+
         // A directory that is missing for a while must not make its files new.
         let forgets = !parts.is_empty() || !self.unread.is_empty();
         self.state.files.retain(|_, seen| {
@@ -357,6 +370,7 @@ impl Source {
         if behind.is_empty() {
             return Ok(());
         }
+
         let step = self.gate.limits.step as u64;
         if self.input.log.is_none() {
             let (mut files, mut bytes) = (BTreeMap::new(), 0);
@@ -382,6 +396,7 @@ impl Source {
             }
             return Ok(());
         }
+
         let share = (step / behind.len() as u64).max(1);
         let range = |partition: &i32| {
             self.state.next.get(partition).map(|next| {
@@ -398,11 +413,13 @@ impl Source {
             closed,
             now,
         )?;
+
         self.state.next.extend(
             offsets
                 .into_iter()
                 .map(|(partition, range)| (partition, range.end)),
         );
+
         // A batch may follow thousands of steps, so a log is one input.
         let all = self
             .news
@@ -456,9 +473,11 @@ impl Source {
                     malformed,
                 });
             }
+
             if decoded.rows.is_empty() {
                 continue;
             }
+
             let origins = origins(&decoded.rows)?;
             let partition = origins
                 .chunk
@@ -472,6 +491,7 @@ impl Source {
             })?;
             self.admit(part, decoded, Some((closed, now)))?;
         }
+
         let read = batches.source.reader.finish()?;
         self.news.drift.extend(
             batches
@@ -497,6 +517,7 @@ impl Source {
             None => (vec![UNTIMED; rows.len()], false),
         };
         let (keys, to) = (session_keys(&rows.batch, &self.by)?, self.reach().1);
+
         let clock = self
             .state
             .clocks
@@ -506,6 +527,7 @@ impl Source {
                 0
             })
             .or_default();
+
         let (mut entries, mut late, mut early) =
             (Vec::with_capacity(rows.len()), Vec::new(), Vec::new());
         for ((row, offset), time) in (0..).zip(offsets(&rows)?).zip(times) {
@@ -527,6 +549,7 @@ impl Source {
                 row,
             });
         }
+
         if self.filters_late {
             self.news.filtered += std::mem::take(&mut late).len() as u64;
         }
@@ -538,6 +561,7 @@ impl Source {
                 .rejected
                 .push((why, take(&rows, &[], indices)?.rows));
         }
+
         self.gate.hold(part, entries, rows, failures)?;
         if self.gate.len() > self.gate.limits.rows {
             return Err(EngineError::TooManyHeld {
@@ -581,6 +605,7 @@ impl Source {
                 ..News::default()
             },
         );
+
         let count = |wanted: Rejection| {
             news.rejected
                 .iter()
@@ -594,6 +619,7 @@ impl Source {
             on_fail: OnFail::Quarantine,
             rows: count(why),
         };
+
         let stage = StageRecord {
             name: format!("{}#stream", self.input.name),
             kind: StageKind::Rows,
@@ -622,6 +648,7 @@ impl Source {
                 .collect(),
             busy_ms: 0,
         };
+
         let late = count(Rejection::Late) + news.filtered;
         released.extend(news.malformed.into_iter().map(Released::Rows));
         Ok(SourceBatch {

@@ -83,6 +83,7 @@ impl Spill {
         let (chunk, raw) = (&origins.chunk, &origins.chunk.raw);
         let block = encode(&rows.batch, failures, origins)
             .map_err(EngineError::engine("cannot write held rows"))?;
+
         self.files.retain(|file| file.strong_count() > 0);
         let used = self.bytes();
         if used + block.len() as u64 > self.limit {
@@ -91,6 +92,7 @@ impl Spill {
                 limit: self.limit,
             });
         }
+
         let full = (used / FILES).max(LEAST_BYTES.min(self.limit / FILES));
         let file = match self
             .files
@@ -101,6 +103,7 @@ impl Spill {
             Some(file) => file,
             None => self.create()?,
         };
+
         Ok(Spilled {
             block: file.append(block).map_err(EngineError::io(
                 "write",
@@ -147,6 +150,7 @@ fn encode(
         places.append_value([]);
         records.append_value(raw.pack(at));
     }
+
     let failures = failures
         .iter()
         .map(|failed| Arc::new(BooleanArray::new(failed.rows.clone(), None)) as ArrayRef);
@@ -161,6 +165,7 @@ fn encode(
             .enumerate()
             .map(|(at, column)| (at.to_string(), column)),
     )?;
+
     // Each record repeats the values of its row, and often the names of its columns.
     Ok(zstd::bulk::compress(
         &spool::encode(&all, &all.schema())?,
@@ -189,6 +194,7 @@ impl Spilled {
                 .cloned()
                 .collect(),
         )?;
+
         let failures = self.failed.iter().zip(columns.by_ref());
         let failures = failures
             .map(|(column, rows)| CellFailures {
@@ -196,6 +202,7 @@ impl Spilled {
                 rows: rows.as_boolean().values().clone(),
             })
             .collect();
+
         let (places, records) = columns
             .next()
             .zip(columns.next())
@@ -205,6 +212,7 @@ impl Spilled {
             packed: records.as_binary().clone(),
             style: self.style.clone(),
         });
+
         Ok((
             Rows::from_chunk(
                 batch,

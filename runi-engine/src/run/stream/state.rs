@@ -133,6 +133,7 @@ pub(super) fn tables(
         {
             return None;
         }
+
         let version = connectors.version(&SourceSpec::of(
             &node.name,
             location,
@@ -146,6 +147,7 @@ pub(super) fn tables(
             )),
         ))
     };
+
     pipeline.nodes.iter().filter_map(version).collect()
 }
 
@@ -164,6 +166,7 @@ impl State {
             why = Some("its window or the time of a join has changed".to_owned());
             (self.closed, self.provisional) = (None, None);
         }
+
         let updates = stream
             .window
             .as_ref()
@@ -175,6 +178,7 @@ impl State {
         {
             why = Some("it has lost `late=update` before all of its windows were final".to_owned());
         }
+
         let mut stored = std::mem::take(&mut self.sources);
         for StreamSource { name, .. } in &stream.sources {
             let path = match pipeline
@@ -202,6 +206,7 @@ impl State {
                 ..found.unwrap_or_default()
             });
         }
+
         match why {
             Some(why) if !accepts_gaps => Err(EngineError::StateNotKept {
                 slug: pipeline.slug.clone(),

@@ -145,6 +145,7 @@ impl<'p> Updates<'p> {
         else {
             return None;
         };
+
         let grid = Grid {
             length: micros(*length),
             every: micros(*every).max(1),
@@ -153,6 +154,7 @@ impl<'p> Updates<'p> {
             .sources
             .iter()
             .position(|source| window.node.strip_suffix("#window") == Some(&source.name));
+
         let is_stored = stored.is_some();
         let mut state = stored.unwrap_or_default();
         // The position knows the windows of the rows that the sources hold again.
@@ -163,6 +165,7 @@ impl<'p> Updates<'p> {
                 state.open = state.open.and(&held);
             }
         }
+
         // The next attempt may find that a record is too late, and then lack a window that an earlier one has written.
         for attempt in attempts
             .iter()
@@ -174,6 +177,7 @@ impl<'p> Updates<'p> {
                 state.stale.add(windows);
             }
         }
+
         Some(Self {
             settings,
             grid,

@@ -35,6 +35,7 @@ pub(super) fn exec(
         return Err(CommandError::usage(format!("{until} is in the past"))
             .hint("choose a later date for `--until`"));
     }
+
     let key = keys::create()?.public();
     super::trust(
         &args.name,
@@ -49,6 +50,7 @@ pub(super) fn exec(
         },
         global,
     )?;
+
     shell.status(
         Tone::Good,
         "Created",

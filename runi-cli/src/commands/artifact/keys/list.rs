@@ -33,6 +33,7 @@ pub(super) fn exec(
         shell.note("this workspace trusts no key; `runi artifact keys generate NAME` creates one");
         return Ok(Exit::Ok);
     }
+
     let state = |key: &TrustedKey| match (key.revoked, key.until) {
         (Some(revoked), _) => format!("revoked on {revoked}"),
         (None, Some(until)) if until < today() => format!("expired on {until}"),
@@ -45,6 +46,7 @@ pub(super) fn exec(
                 format!(", only for {}", signs.join(" and "))
             })
     };
+
     let row = |(name, key): (&String, &TrustedKey)| {
         let owner = match &key.owner {
             KeyOwner::Key { public } => public,
@@ -62,6 +64,7 @@ pub(super) fn exec(
             owner.clone(),
         ]
     };
+
     let rows: Vec<Vec<String>> = trusted.iter().map(row).collect();
     shell.print(&table(
         &["name", "state", "you have it", "public key or identity"],

@@ -25,6 +25,7 @@ pub(super) fn exec(
     let trusted = super::trusted(global)?;
     let key = super::find(&args.name, &trusted)?;
     let revoked = key.revoked.unwrap_or_else(today);
+
     super::trust(
         &args.name,
         &TrustedKey {
@@ -33,6 +34,7 @@ pub(super) fn exec(
         },
         global,
     )?;
+
     shell.status(
         Tone::Good,
         "Revoked",
@@ -41,6 +43,7 @@ pub(super) fn exec(
             args.name
         ),
     );
+
     // Whoever has the new key may also have the old one.
     let earlier = format!("{}-until-", args.name);
     for (name, _) in trusted

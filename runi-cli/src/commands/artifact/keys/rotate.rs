@@ -30,6 +30,7 @@ pub(super) fn exec(
 ) -> Result<Exit, CommandError> {
     let trusted = super::trusted(global)?;
     let old = super::find(&args.name, &trusted)?;
+
     if let Some(revoked) = old.revoked {
         return Err(CommandError::usage(format!(
             "the key `{}` was revoked on {revoked}",
@@ -47,15 +48,18 @@ pub(super) fn exec(
             args.name
         )));
     }
+
     let key = keys::create()?;
     let end = Date::from_unix(now() + i64::from(args.days) * 86_400);
     let until = old.until.map_or(end, |until| until.min(end));
+
     let base = format!("{}-until-{until}", args.name);
     let numbered = (2_u32..).map(|number| format!("{base}-{number}"));
     let kept = std::iter::once(base.clone())
         .chain(numbered)
         .find(|name| !trusted.contains_key(name))
         .unwrap_or(base);
+
     let old = TrustedKey {
         until: Some(until),
         replaced: true,
@@ -67,9 +71,11 @@ pub(super) fn exec(
             public: key.public().to_base64(),
         })
     };
+
     // At once, so that no key has two names if this is interrupted.
     let change = |text: &str| with_key(&with_key(text, &kept, &old)?, &args.name, &new);
     files::change_manifest(&workspace::root(global)?, change, || Ok(()))?;
+
     shell.status(
         Tone::Good,
         "Rotated",

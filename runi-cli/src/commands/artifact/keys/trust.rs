@@ -33,6 +33,7 @@ pub(super) fn exec(
     shell: &Shell,
 ) -> Result<Exit, CommandError> {
     super::check_new(&args.name, global)?;
+
     let owner = if args.public.contains("://") || args.public.contains('@') {
         let identity = Identity {
             identity: args.public.clone(),
@@ -53,6 +54,7 @@ pub(super) fn exec(
             public: read_public(args, global)?,
         }
     };
+
     if let Some((name, _)) = super::trusted(global)?
         .iter()
         .find(|(_, key)| key.owner == owner)
@@ -62,6 +64,7 @@ pub(super) fn exec(
                 .hint("`runi artifact keys list` shows whether it is valid"),
         );
     }
+
     super::trust(&args.name, &super::new_key(owner, &args.signs), global)?;
     shell.status(
         Tone::Good,

@@ -118,6 +118,7 @@ pub(crate) struct RemoveArgs {
 impl AuthCommand {
     pub(crate) fn exec(&self, global: &Global, shell: &Shell) -> Result<Exit, CommandError> {
         let cluster = Cluster::connect()?;
+
         match self {
             Self::CanI(args) => {
                 let request = CheckAccessRequest {
@@ -146,6 +147,7 @@ impl AuthCommand {
             Self::Trust(args) => trust_provider(args, &cluster, shell)?,
             Self::Remove(args) => remove_account(args, &cluster, shell)?,
         }
+
         Ok(Exit::Ok)
     }
 }
@@ -163,6 +165,7 @@ fn add_account(
                 .hint("choose another name for `--out`"),
         );
     }
+
     let key = SigningKey::generate();
     let request = CreateAccountRequest {
         name: args.name.clone(),
@@ -176,6 +179,7 @@ fn add_account(
         .login()
         .of_account(created.token, &key)?
         .write_to(&out)?;
+
     shell.status(
         Tone::Good,
         "Created",
@@ -195,6 +199,7 @@ fn list_accounts(args: &FormatArgs, cluster: &Cluster, shell: &Shell) -> Result<
     if args.format == DataFormat::Json {
         return shell.print_json(&runi_api::json::list(&accounts));
     }
+
     let rows = accounts.into_iter().map(|account| {
         let role = match (account.blocked, account.admin) {
             (true, _) => "blocked",
@@ -208,6 +213,7 @@ fn list_accounts(args: &FormatArgs, cluster: &Cluster, shell: &Shell) -> Result<
             account.provider,
         ]
     });
+
     shell.print(&table(
         &["name", "groups", "role", "provider"],
         &[],
@@ -239,10 +245,12 @@ fn trust_provider(args: &TrustArgs, cluster: &Cluster, shell: &Shell) -> Result<
         groups: args.groups.clone(),
         require: args.require.iter().cloned().collect(),
     };
+
     let request = TrustProviderRequest {
         provider: Some(provider),
     };
     cluster.call(async |client| client.trust_provider(request.clone()).await)?;
+
     shell.status(
         Tone::Good,
         "Trusted",

@@ -66,10 +66,12 @@ pub(crate) fn create(
                 .hint("choose another name for `--out`"),
         );
     }
+
     // The new token ends with this login, which may have only seconds left.
     if let Err(error) = cluster.renew() {
         tracing::debug!(message = error.message, "the login cannot be renewed");
     }
+
     let signing_key = out
         .as_ref()
         .map(|(_, key)| key.public().to_base64())
@@ -83,6 +85,7 @@ pub(crate) fn create(
     let created = cluster.call_and_warn(shell, async |client| {
         client.create_token(request.clone()).await
     })?;
+
     match out {
         Some((out, key)) => cluster
             .login()
@@ -90,6 +93,7 @@ pub(crate) fn create(
             .write_to(&out)?,
         None => shell.print(&created.token),
     }
+
     let Token { id, expires, .. } = created.description.unwrap_or_default();
     shell.status(
         Tone::Good,
@@ -110,6 +114,7 @@ pub(crate) fn list(
     if format == DataFormat::Json {
         return shell.print_json(&runi_api::json::list(&tokens));
     }
+
     let limit = |words: Vec<String>| {
         if words.is_empty() {
             "-".to_owned()
@@ -126,6 +131,7 @@ pub(crate) fn list(
             limit(token.can),
         ]
     };
+
     let rows: Vec<Vec<String>> = tokens.into_iter().map(row).collect();
     shell.print(&table(
         &["token", "account", "expires", "only in", "only can"],

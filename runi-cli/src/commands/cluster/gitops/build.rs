@@ -57,6 +57,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
             "`--subdirectory` of `runi cluster gitops add` names the directory of the workspace",
         ));
     }
+
     let origin = BuildOrigin {
         commit: Some(SourceCommit {
             id: commit.id.to_string(),
@@ -86,6 +87,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
         }
         contents => contents?,
     };
+
     let layout = tempfile::tempdir().map_err(CommandError::io("create", std::env::temp_dir()))?;
     contents.write(layout.path())?;
     let artifact = Artifact::open(&ArtifactReference::newest(layout.path()))?;
@@ -97,6 +99,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
         );
         return Err(CommandError::problems(message));
     }
+
     if let Some(running) = &args.running {
         let open = |path: &PathBuf| {
             Artifact::open(&ArtifactReference::newest(global.directory().join(path)))
@@ -117,6 +120,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
             shell,
         )?;
     }
+
     let key = SigningKey::generate();
     let (public, signer) = (key.public().to_base64(), ArtifactSigner::Key(key));
     test_and_sign(&artifact, &signer, global, shell)?;
@@ -128,6 +132,7 @@ pub(super) fn exec(args: &BuildArgs, global: &Global, shell: &Shell) -> Result<E
         .statement(&artifact)?,
         &signer,
     )?;
+
     let (output, mut stdout) = (
         [public.as_bytes(), b"\n", &artifact.pack()?].concat(),
         std::io::stdout().lock(),
@@ -157,13 +162,16 @@ fn check_changes(
                 .contains(&Requirement::Changes),
         )
     };
+
     if !demands(running)? && !demands(artifact)? && !accepted.map_or(Ok(false), demands)? {
         return Ok(());
     }
+
     let diff = compare(running, artifact, owners)?;
     if !diff.is_denied() {
         return Ok(());
     }
+
     shell.print(
         "`[policy]` requires `changes`, and a change since the version that runs is denied:",
     );

@@ -101,6 +101,7 @@ impl GitopsCommand {
                     workspace,
                     environment,
                 };
+
                 let removed = Cluster::connect()?
                     .call(async |client| client.remove_repository(request.clone()).await)?;
                 shell.status(
@@ -124,6 +125,7 @@ fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandEr
         .subdirectory
         .trim_start_matches("./")
         .trim_end_matches('/');
+
     let repository = Repository {
         workspace,
         environment,
@@ -144,6 +146,7 @@ fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandEr
         every: args.every,
         ..Repository::default()
     };
+
     let request = AddRepositoryRequest {
         repository: Some(repository),
     };
@@ -155,6 +158,7 @@ fn add(args: &AddArgs, global: &Global, shell: &Shell) -> Result<Exit, CommandEr
         account,
         ..
     } = Cluster::connect()?.call(async |client| client.add_repository(request.clone()).await)?;
+
     shell.status(
         Tone::Good,
         "Following",
@@ -193,6 +197,7 @@ fn list(format: DataFormat, shell: &Shell) -> Result<Exit, CommandError> {
         shell.print_json(&json::list(&repositories))?;
         return Ok(Exit::Ok);
     }
+
     let (mut rows, mut reasons) = (Vec::new(), String::new());
     for Repository {
         workspace,
@@ -221,6 +226,7 @@ fn list(format: DataFormat, shell: &Shell) -> Result<Exit, CommandError> {
             short(&progress.applied),
         ]);
     }
+
     shell.print(
         &(table(
             &[
@@ -254,12 +260,14 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
             remove,
         },
     );
+
     let asked = cluster.call(async |client| client.sync_repository(request.clone()).await)?;
     shell.status(
         Tone::Note,
         "Fetching",
         &format!("`{}` of {}", asked.branch, asked.url),
     );
+
     let progress = loop {
         let now = repositories(&cluster)?
             .into_iter()
@@ -273,6 +281,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
         }
         std::thread::sleep(Duration::from_millis(200));
     };
+
     if !progress.unreachable.is_empty() {
         return Err(CommandError::environment(format!(
             "the cluster cannot read the branch: {}",
@@ -291,6 +300,7 @@ fn sync(args: &SyncArgs, global: &Global, shell: &Shell) -> Result<Exit, Command
         shell.error_text(&progress.reason);
         return Ok(Exit::Problems);
     }
+
     shell.status(
         Tone::Good,
         "Applied",

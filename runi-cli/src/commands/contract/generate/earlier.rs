@@ -44,8 +44,10 @@ fn read(
         .ok()?
         .to_str()?
         .replace('\\', "/");
+
     let repository = Repository::discover(root).ok()?;
     let head = repository.head_commit().ok()?;
+
     // Named types are kept as they are, so that the contract has the same types as before.
     let options = import_options(args, &[name.to_owned()], Vec::new());
     let imported = |bytes: &[u8]| -> Option<Contract> {
@@ -67,6 +69,7 @@ fn read(
             None => None,
         }
     };
+
     let mut versions: Vec<Earlier> = Vec::new();
     let mut last_bytes = None;
     for entry in repository
@@ -86,6 +89,7 @@ fn read(
         else {
             break;
         };
+
         let bytes = tree.read(&inside).ok();
         let source = match versions
             .last()
@@ -100,5 +104,6 @@ fn read(
         last_bytes = Some(bytes);
         versions.push(Earlier { written, source });
     }
+
     Some(versions)
 }
