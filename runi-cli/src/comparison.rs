@@ -70,14 +70,14 @@ pub(crate) fn compare(
             .iter()
             .any(|version| version.manifest().denies_inference);
         let name = &head.environment().name;
-        let data = runi_engine::SourceProbe(workspace::connectors(&head, &root));
+        let data = runi_engine::SourceProbe(workspace::connectors(global, &head, &root));
         runi_diff::add_evidence(&mut diff, &data, &pipelines, name, &root, denies_inference);
     }
 
     if options.live {
         let (head, pipelines) = valid_pipelines(&pair.head.tree, global.env.as_deref())?;
         let level = pair.settings().level(LiveDrift::RULE);
-        let data = runi_engine::SourceProbe(workspace::connectors(&head, &root));
+        let data = runi_engine::SourceProbe(workspace::connectors(global, &head, &root));
         runi_diff::add_live_drift(&mut diff, &data, &pipelines, &root, level);
     }
 

@@ -6,10 +6,10 @@ use crate::error::{CommandError, Exit};
 use crate::render::diagnostic;
 use crate::render::text::plural;
 use crate::shell::{Shell, Tone};
-use runi_connectors::{ConnectorSettings, Login, all_connectors, file_connectors};
+use runi_connectors::{ConnectorSettings, Login, all_connectors};
 use runi_engine::run::RunOptions;
 use runi_io::connector::{Connectors, OwnPlace};
-use runi_io::secret::{GivenSecret, SecretOrigin, SecretOrigins};
+use runi_io::secret::{SecretOrigin, SecretOrigins};
 use runi_lang::workspace::{
     Environment, OpenError, Report, Runnable, SecretSource, WorkingCopy, Workspace,
 };
@@ -21,7 +21,7 @@ use runi_model::sql::SqlEngine;
 use runi_sql::DataFusionEngine;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// The directory of the workspace's `Runi.toml`. An artifact runs in the selected directory, which need not have one, and later commands find its
 /// runs there.
@@ -152,27 +152,26 @@ pub(crate) fn select(
     Ok((workspace, selected))
 }
 
-/// The secrets that a cluster has given to this process, by reference. They count more than what `Runi.toml` says.
-pub(crate) static GIVEN_SECRETS: OnceLock<BTreeMap<String, GivenSecret>> = OnceLock::new();
-
 /// Where these secrets come from in the workspace's environment.
 pub(crate) fn secrets<'a>(
+    global: &Global,
     workspace: &Workspace,
     references: impl IntoIterator<Item = &'a String>,
 ) -> SecretOrigins {
     let origin = |reference: &String| {
         Some((
             reference.clone(),
-            secret(workspace.environment(), reference)?,
+            secret(global, workspace.environment(), reference)?,
         ))
     };
     references.into_iter().filter_map(origin).collect()
 }
 
-fn secret(environment: &Environment, reference: &str) -> Option<SecretOrigin> {
-    if let Some(given) = GIVEN_SECRETS
-        .get()
-        .and_then(|secrets| secrets.get(reference))
+fn secret(global: &Global, environment: &Environment, reference: &str) -> Option<SecretOrigin> {
+    if let Some(given) = global
+        .slice
+        .as_ref()
+        .and_then(|slice| slice.secrets.get(reference))
     {
         return Some(SecretOrigin::Given(given.clone()));
     }
@@ -184,16 +183,13 @@ fn secret(environment: &Environment, reference: &str) -> Option<SecretOrigin> {
 }
 
 /// The default options of a run in `root`, with the workspace's connectors.
-pub(crate) fn run_options(workspace: &Workspace, root: &Path) -> RunOptions {
-    RunOptions {
-        connectors: connectors(workspace, root),
-        ..RunOptions::new(root, file_connectors())
-    }
+pub(crate) fn run_options(global: &Global, workspace: &Workspace, root: &Path) -> RunOptions {
+    RunOptions::new(root, connectors(global, workspace, root))
 }
 
 /// The connectors for the places that the workspace's environment names.
-pub(crate) fn connectors(workspace: &Workspace, root: &Path) -> Connectors {
-    let connectors = all_connectors(&connector_settings(workspace, root));
+pub(crate) fn connectors(global: &Global, workspace: &Workspace, root: &Path) -> Connectors {
+    let connectors = all_connectors(&connector_settings(global, workspace, root));
     match own_place(workspace) {
         Some(place) => connectors.with_outputs(place),
         None => connectors,
@@ -210,8 +206,13 @@ pub(crate) fn own_place(workspace: &Workspace) -> Option<OwnPlace> {
 }
 
 /// The connections, plugins and secrets of the workspace's environment.
-pub(crate) fn connector_settings(workspace: &Workspace, root: &Path) -> ConnectorSettings {
+pub(crate) fn connector_settings(
+    global: &Global,
+    workspace: &Workspace,
+    root: &Path,
+) -> ConnectorSettings {
     let environment = workspace.environment().clone();
+    let global = global.clone();
 
     let mut connections = BTreeMap::new();
     let mut schema_registries = BTreeMap::new();
@@ -234,7 +235,7 @@ pub(crate) fn connector_settings(workspace: &Workspace, root: &Path) -> Connecto
             .iter()
             .map(|installed| Arc::clone(&installed.plugin))
             .collect(),
-        secrets: Arc::new(move |reference| secret(&environment, reference)),
+        secrets: Arc::new(move |reference| secret(&global, &environment, reference)),
     }
 }
 

@@ -73,7 +73,7 @@ pub(super) fn exec(
         return Ok(workspace::exit_of_errors(&selected.errors));
     }
 
-    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
+    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?);
     options.project.clone_from(&workspace.manifest().name);
     options.interrupt = super::run::interrupt_flag();
     sweep(&options.root, &options.connectors)?;

@@ -90,8 +90,7 @@ pub(super) fn exec(args: &ShowArgs, global: &Global, shell: &Shell) -> Result<Ex
         return Ok(Exit::Usage);
     };
 
-    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
-    options.secrets = workspace::secrets(&workspace, std::iter::empty());
+    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?);
     let limit = (!args.all).then_some(args.limit as usize);
     // After a signal, the temporary file with the rows has to be removed.
     options.interrupt = interrupt_flag();

@@ -124,7 +124,7 @@ pub(crate) fn exec(args: &SynthArgs, global: &Global, shell: &Shell) -> Result<E
             let profile = Profile::learn(
                 &entry.binding.contract,
                 &contracts,
-                &workspace::connectors(&workspace, &root),
+                &workspace::connectors(global, &workspace, &root),
                 &source,
             );
             options

@@ -213,7 +213,7 @@ fn import_tables(
         .map_or("", |found| &found.url);
 
     if let Some(found) = database_tables::of_server(
-        &workspace::connector_settings(&workspace, &root).databases(),
+        &workspace::connector_settings(global, &workspace, &root).databases(),
         connection,
         url,
         &names,
@@ -221,7 +221,7 @@ fn import_tables(
     ) {
         return Ok((connection.to_owned(), found?.0));
     }
-    let databases = workspace::connector_settings(&workspace, &root).postgres();
+    let databases = workspace::connector_settings(global, &workspace, &root).postgres();
     let tables = databases.tables(connection, &names)?;
     let (imported, _) = database_tables::of_postgres(&databases, connection, &tables, options)?;
     Ok((connection.to_owned(), imported))
@@ -236,7 +236,8 @@ fn import_topics(
     shell: &Shell,
 ) -> Result<Vec<Source>, CommandError> {
     let kafka =
-        workspace::connector_settings(&workspace::open(global)?, &workspace::root(global)?).kafka();
+        workspace::connector_settings(global, &workspace::open(global)?, &workspace::root(global)?)
+            .kafka();
     let named: Vec<String> = args
         .sources
         .iter()

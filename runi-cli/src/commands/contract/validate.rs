@@ -101,7 +101,7 @@ pub(super) fn exec(
 
     let mut location = match &args.connection {
         Some(connection) if topics::has_connection(&workspace, connection) => topics::location(
-            &workspace::connector_settings(&workspace, &workspace::root(global)?).kafka(),
+            &workspace::connector_settings(global, &workspace, &workspace::root(global)?).kafka(),
             connection,
             data,
         )?,
@@ -129,7 +129,7 @@ pub(super) fn exec(
     }
 
     let pipeline = validation(entry, location, data, &workspace.environment().name);
-    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
+    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?);
     options.recorded = false;
     let outcome = runi_engine::run::run(&pipeline, &options);
 

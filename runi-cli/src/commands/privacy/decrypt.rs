@@ -67,7 +67,7 @@ pub(crate) fn exec(
         .map(|path| Output::create(&global.directory().join(path), &root))
         .transpose()?;
     let location = workspace::data_location(global, &args.data, args.file_key.as_ref())?;
-    let (keys, missing) = keys(&workspace, &args.key, &root)?;
+    let (keys, missing) = keys(global, &workspace, &args.key, &root)?;
     let spec = SourceSpec::of(&args.data, &location, None, &root);
 
     let explain = |error: EngineError| {
@@ -86,7 +86,7 @@ pub(crate) fn exec(
     };
 
     let mut rows = Decryption::open(
-        &workspace::connectors(&workspace, &root),
+        &workspace::connectors(global, &workspace, &root),
         &spec,
         contract,
         &keys,
@@ -107,6 +107,7 @@ pub(crate) fn exec(
 
 /// The keys of `--key`, the environment and the herds, and the errors of those that are not available here.
 fn keys(
+    global: &Global,
     workspace: &Workspace,
     earlier: &[String],
     root: &Path,
@@ -119,7 +120,11 @@ fn keys(
         .into_iter()
         .chain(of_herds)
         .collect();
-    let origins = workspace::secrets(workspace, earlier.iter().chain(current.iter().copied()));
+    let origins = workspace::secrets(
+        global,
+        workspace,
+        earlier.iter().chain(current.iter().copied()),
+    );
 
     let mut keys = earlier
         .iter()

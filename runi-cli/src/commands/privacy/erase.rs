@@ -202,12 +202,17 @@ pub(crate) fn options(
     writes: bool,
     site: &Site<'_>,
 ) -> Result<RunOptions, CommandError> {
-    let mut options = workspace::run_options(workspace, &workspace::root(site.global)?);
+    let mut options =
+        workspace::run_options(site.global, workspace, &workspace::root(site.global)?);
     if let Some(job) = site.job {
         options.memory_limit = job.memory;
     }
     options.project.clone_from(&workspace.manifest().name);
-    options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
+    options.secrets = workspace::secrets(
+        site.global,
+        workspace,
+        pipelines.iter().flat_map(Pipeline::secrets),
+    );
     options.interrupt = interrupt_flag();
 
     if writes {

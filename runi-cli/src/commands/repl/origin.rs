@@ -255,6 +255,6 @@ impl Host for Origin {
     }
 
     fn options(&self, workspace: &Workspace, root: &Path) -> RunOptions {
-        workspace::run_options(workspace, root)
+        workspace::run_options(&self.global, workspace, root)
     }
 }

@@ -103,7 +103,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     let key = signing_key(args, global)?;
 
     // Even if the workspace has errors now, a killed run must not stay half-published.
-    let connectors = workspace::connectors(&workspace::open(global)?, &root);
+    let connectors = workspace::connectors(global, &workspace::open(global)?, &root);
     let swept = sweep(&root, &connectors)?;
     print_swept(&swept, shell);
     // The same outputs would now be overwritten, before anybody could look at the change.
@@ -115,6 +115,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     {
         return Ok(Exit::Refused);
     }
+
     let selectors = match &args.changed {
         Some(since) => changed(since, global)?,
         None => args.scenarios.clone(),
@@ -126,6 +127,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
         }
         return Ok(Exit::Ok);
     }
+
     let (workspace, mut selected) =
         workspace::select(global, &selectors, args.keep_going, is_json, shell)?;
     if !selected.is_ready() {
@@ -140,6 +142,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
     if let Some(artifact) = artifact.as_ref().filter(|_| global.variables.is_empty()) {
         artifact::use_plan(artifact, &workspace, &mut selected.pipelines)?;
     }
+
     let mut options = RunOptions::new(root, connectors);
     options.artifact = artifact.map(|artifact| artifact.digest().to_string());
     options.project.clone_from(&workspace.manifest().name);
@@ -151,6 +154,7 @@ pub(super) fn exec(args: &RunArgs, global: &Global, shell: &Shell) -> Result<Exi
         )?;
     }
     options.secrets = workspace::secrets(
+        global,
         &workspace,
         selected.pipelines.iter().flat_map(Pipeline::secrets),
     );

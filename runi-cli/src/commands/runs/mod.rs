@@ -256,7 +256,7 @@ fn spans(selectors: &[String], global: &Global) -> Result<Vec<IntervalSpan>, Com
         .hint("`runi check` shows them"));
     }
     let pipelines = workspace.pipelines(&*workspace::engine(), selectors)?;
-    let mut options = workspace::run_options(&workspace, &workspace::root(global)?);
+    let mut options = workspace::run_options(global, &workspace, &workspace::root(global)?);
     options.project.clone_from(&workspace.manifest().name);
     Ok(BackfillPlanner::new(&pipelines, &options).spans()?)
 }

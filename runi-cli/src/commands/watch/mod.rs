@@ -14,7 +14,6 @@ use crate::workspace;
 use clap::Args;
 use edits::Edits;
 use events::Events;
-use runi_connectors::file_connectors;
 use runi_engine::run::RunOptions;
 use runi_lang::workspace::{Report, Workspace};
 use runi_test::runs::Repeat;
@@ -70,6 +69,7 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
     exit_when_overdue(Arc::clone(&interrupt));
     let mut watch = Watch {
         args,
+        global,
         events: Events {
             shell,
             is_json: args.format == DataFormat::Json,
@@ -102,6 +102,7 @@ pub(super) fn exec(args: &WatchArgs, global: &Global, shell: &Shell) -> Result<E
 
 struct Watch<'a> {
     args: &'a WatchArgs,
+    global: &'a Global,
     events: Events<'a>,
     root: PathBuf,
     workspace: Workspace,
@@ -184,9 +185,15 @@ impl Watch<'_> {
 
         let options = RunOptions {
             interrupt: Arc::clone(&self.interrupt),
-            ..RunOptions::new(&self.root, file_connectors())
+            ..workspace::run_options(self.global, &self.workspace, &self.root)
         };
-        let failed = runs::run(&pipelines, &self.workspace, options, &self.events)?;
+        let failed = runs::run(
+            &pipelines,
+            &self.workspace,
+            options,
+            self.global,
+            &self.events,
+        )?;
         pipelines
             .iter()
             .filter(|pipeline| !failed.contains(&pipeline.slug))

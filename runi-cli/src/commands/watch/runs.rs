@@ -1,6 +1,7 @@
 //! The runs of `runi watch --run`, and what they may write without `--yes`.
 
 use super::events::Events;
+use crate::cli::Global;
 use crate::commands::run::{print_swept, reason};
 use crate::comparison;
 use crate::error::CommandError;
@@ -72,9 +73,9 @@ pub(super) fn run(
     pipelines: &[Pipeline],
     workspace: &Workspace,
     mut options: RunOptions,
+    global: &Global,
     events: &Events<'_>,
 ) -> Result<BTreeSet<String>, CommandError> {
-    options.connectors = workspace::connectors(workspace, &options.root);
     let swept = sweep(&options.root, &options.connectors)?;
     print_swept(&swept, events.shell);
     // As in `runi run`, somebody gets to look at the changed outputs before they are overwritten.
@@ -90,7 +91,11 @@ pub(super) fn run(
         .hint("review them; the next edit overwrites them"));
     }
     options.project.clone_from(&workspace.manifest().name);
-    options.secrets = workspace::secrets(workspace, pipelines.iter().flat_map(Pipeline::secrets));
+    options.secrets = workspace::secrets(
+        global,
+        workspace,
+        pipelines.iter().flat_map(Pipeline::secrets),
+    );
     // The last interval is done, but with other code or other rows. A scenario that reads its own output would count the same rows twice.
     let reads_itself = |pipeline: &Pipeline| {
         pipeline
