@@ -24,9 +24,12 @@ use std::sync::Arc;
     disable_help_subcommand = true,
     propagate_version = true
 )]
-#[command(
-    after_help = "Exit codes: 0 success, 1 problems, 2 usage, 3 differences, 4 environment, 5 output refused, 130 interrupted.\n\nStart with: runi init demo && runi -C demo run\nLearn more: runi docs tutorial.md"
-)]
+#[command(after_help = "\
+Exit codes: 0 success, 1 problems, 2 usage, 3 differences, 4 environment, 5 output refused, 130 \
+interrupted.
+
+Start with: runi init demo && runi -C demo run
+Learn more: runi docs tutorial.md")]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub global: Global,

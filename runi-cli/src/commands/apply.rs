@@ -15,9 +15,13 @@ use runi_api::v1::{ApplyRequest, ListScenariosRequest, Plan, Run, Scenario};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "New, changed and drifted scenarios run once, followed by their downstream scenarios.\n\nExamples:\n  runi apply\n  runi apply --wait\n  runi apply release.plan"
-)]
+#[command(after_help = "\
+New, changed and drifted scenarios run once, followed by their downstream scenarios.
+
+Examples:
+  runi apply
+  runi apply --wait
+  runi apply release.plan")]
 pub(crate) struct ApplyArgs {
     /// Apply a plan saved by `runi plan --out`
     #[arg(value_name = "PLAN")]

@@ -8,9 +8,13 @@ use clap::Args;
 use serde_json::json;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The artifact is written to `.runi/artifact` as an OCI image layout and covers all environments. Builds are reproducible.\n\nExamples:\n  runi build\n  runi build --format json"
-)]
+#[command(after_help = "\
+The artifact is written to `.runi/artifact` as an OCI image layout and covers all environments. \
+Builds are reproducible.
+
+Examples:
+  runi build
+  runi build --format json")]
 pub(crate) struct BuildArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]

@@ -13,9 +13,11 @@ use runi_diff::render::{UNRELEASED, changelog, insert_section};
 use runi_model::contract::History;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi changelog\n  runi changelog v1.0.0..v1.1.0 --release 1.1.0\n  runi changelog --write"
-)]
+#[command(after_help = "\
+Examples:
+  runi changelog
+  runi changelog v1.0.0..v1.1.0 --release 1.1.0
+  runi changelog --write")]
 pub(crate) struct ChangelogArgs {
     /// BASE or BASE..HEAD (default: from the newest version tag to the working copy)
     #[arg(value_name = "BASE[..HEAD]")]

@@ -10,9 +10,11 @@ use clap::Args;
 use std::time::Instant;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi check\n  runi check --format sarif > runi.sarif\n  runi check --env prod"
-)]
+#[command(after_help = "\
+Examples:
+  runi check
+  runi check --format sarif > runi.sarif
+  runi check --env prod")]
 pub(crate) struct CheckArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = DiagnosticFormat::Human, value_name = "FORMAT")]

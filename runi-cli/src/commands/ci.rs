@@ -23,9 +23,15 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Runs the same checks as the GitHub action. On GitHub, prints annotations and appends to the job summary.\n\nExit codes: 0 success, 1 an error, a failed test or a denied change.\n\nExamples:\n  runi ci\n  runi ci --base origin/main --out report"
-)]
+#[command(after_help = "\
+Runs the same checks as the GitHub action. On GitHub, prints annotations and appends to the job \
+summary.
+
+Exit codes: 0 success, 1 an error, a failed test or a denied change.
+
+Examples:
+  runi ci
+  runi ci --base origin/main --out report")]
 pub(crate) struct CiArgs {
     /// Revision to compare with (default: merge base of HEAD and the default branch)
     #[arg(long, value_name = "REF")]

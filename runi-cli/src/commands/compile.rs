@@ -15,9 +15,12 @@ use runi_model::ir::Pipeline;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi compile clean-orders --emit plan\n  runi compile --emit mermaid > pipeline.mmd\n  runi compile --emit sql --dialect duckdb > pipeline.sql\n  runi compile --emit rust --out pipelines"
-)]
+#[command(after_help = "\
+Examples:
+  runi compile clean-orders --emit plan
+  runi compile --emit mermaid > pipeline.mmd
+  runi compile --emit sql --dialect duckdb > pipeline.sql
+  runi compile --emit rust --out pipelines")]
 pub(crate) struct CompileArgs {
     /// Scenarios to show (default: all)
     #[arg(value_name = "SCENARIO")]

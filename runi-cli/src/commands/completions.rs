@@ -7,9 +7,9 @@ use clap::Args;
 use clap::CommandFactory;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi completions bash > ~/.local/share/bash-completion/completions/runi"
-)]
+#[command(after_help = "\
+Examples:
+  runi completions bash > ~/.local/share/bash-completion/completions/runi")]
 pub(crate) struct CompletionsArgs {
     /// Shell
     #[arg(value_enum)]

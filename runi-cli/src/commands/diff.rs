@@ -13,9 +13,18 @@ use runi_model::contract::History;
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Without BASE, compares the working copy with the merge base of HEAD and the default branch.\n\nExit codes: 0 no change in meaning, 1 a change is denied, 3 changes, but none is denied.\n\nExamples:\n  runi diff\n  runi diff --against v1.2.0 --history transitive\n  runi diff main..HEAD --format markdown > comment.md\n  runi diff --staged --exit-on denied\n  runi diff old/orders.contract new/orders.contract\n  runi diff --with-data prod --live"
-)]
+#[command(after_help = "\
+Without BASE, compares the working copy with the merge base of HEAD and the default branch.
+
+Exit codes: 0 no change in meaning, 1 a change is denied, 3 changes, but none is denied.
+
+Examples:
+  runi diff
+  runi diff --against v1.2.0 --history transitive
+  runi diff main..HEAD --format markdown > comment.md
+  runi diff --staged --exit-on denied
+  runi diff old/orders.contract new/orders.contract
+  runi diff --with-data prod --live")]
 pub(crate) struct DiffArgs {
     /// BASE, BASE..HEAD, BASE...HEAD, or two directories or contract files
     #[arg(value_name = "BASE[..HEAD]", num_args = 0..=2)]

@@ -10,9 +10,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Without arguments, opens the offline documentation in a browser. To browse your own datasets, use `runi dashboard`.\n\nExamples:\n  runi docs\n  runi docs late rows\n  runi docs cluster.md#backups\n  runi docs --out site"
-)]
+#[command(after_help = "\
+Without arguments, opens the offline documentation in a browser. To browse your own datasets, \
+use `runi dashboard`.
+
+Examples:
+  runi docs
+  runi docs late rows
+  runi docs cluster.md#backups
+  runi docs --out site")]
 pub(crate) struct DocsArgs {
     /// Words to search for, or the address of a section to print
     #[arg(value_name = "WORD")]

@@ -9,9 +9,11 @@ use runi_model::diagnostic::Severity;
 use runi_model::diagnostics;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi explain E0102\n  runi explain F004\n  runi explain --list"
-)]
+#[command(after_help = "\
+Examples:
+  runi explain E0102
+  runi explain F004
+  runi explain --list")]
 pub(crate) struct ExplainArgs {
     /// Code or rule, such as E0102 or F004
     #[arg(value_name = "CODE", required_unless_present = "list")]

@@ -12,9 +12,11 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi fmt\n  runi fmt --check\n  runi fmt - --stdin-path orders.dsl < features/orders.dsl"
-)]
+#[command(after_help = "\
+Examples:
+  runi fmt
+  runi fmt --check
+  runi fmt - --stdin-path orders.dsl < features/orders.dsl")]
 pub(crate) struct FmtArgs {
     /// Files or directories; `-` reads stdin and writes stdout
     #[arg(value_name = "PATH")]

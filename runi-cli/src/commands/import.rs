@@ -16,9 +16,13 @@ pub(crate) enum ImportCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "`--var` sets a variable of the dbt project. The exit code is 1 if a model or a test was not imported.\n\nExamples:\n  runi import dbt jaffle_shop --out shop\n  runi import dbt jaffle_shop --dialect snowflake --dry-run --format json"
-)]
+#[command(after_help = "\
+`--var` sets a variable of the dbt project. The exit code is 1 if a model or a test was not \
+imported.
+
+Examples:
+  runi import dbt jaffle_shop --out shop
+  runi import dbt jaffle_shop --dialect snowflake --dry-run --format json")]
 pub(crate) struct DbtArgs {
     /// Directory with `dbt_project.yml`
     #[arg(value_name = "DIRECTORY")]

@@ -12,9 +12,12 @@ use runi_model::ir::Pipeline;
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi lineage\n  runi lineage clean-orders --column amount\n  runi lineage --impact Order.amount\n  runi lineage --format dot | dot -Tsvg > lineage.svg"
-)]
+#[command(after_help = "\
+Examples:
+  runi lineage
+  runi lineage clean-orders --column amount
+  runi lineage --impact Order.amount
+  runi lineage --format dot | dot -Tsvg > lineage.svg")]
 pub(crate) struct LineageArgs {
     /// Scenarios to show (default: all)
     #[arg(value_name = "SCENARIO")]

@@ -13,9 +13,14 @@ use runi_lang::workspace::manifest::Identity;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The token lasts one hour and is refreshed automatically. A GitHub Actions job with the `id-token: write` permission logs in without interaction.\n\nExamples:\n  runi login runi-login-eyJhZGR…\n  runi login\n  runi login runi-login-eyJhZGR… --id-token token.txt"
-)]
+#[command(after_help = "\
+The token lasts one hour and is refreshed automatically. A GitHub Actions job with the \
+`id-token: write` permission logs in without interaction.
+
+Examples:
+  runi login runi-login-eyJhZGR…
+  runi login
+  runi login runi-login-eyJhZGR… --id-token token.txt")]
 pub(crate) struct LoginArgs {
     /// Login string printed by `runi cluster auth trust` (default: the last cluster used)
     #[arg(value_name = "CLUSTER")]

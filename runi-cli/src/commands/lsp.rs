@@ -18,9 +18,12 @@ use std::sync::Arc;
 const PREVIEW_ROWS: u32 = 20;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Editors start this command and communicate with it over stdin and stdout.\n\nExamples:\n  runi lsp\n  runi lsp --stdio --env dev"
-)]
+#[command(after_help = "\
+Editors start this command and communicate with it over stdin and stdout.
+
+Examples:
+  runi lsp
+  runi lsp --stdio --env dev")]
 pub(crate) struct LspArgs {
     /// Use stdin and stdout; this is the default, and many editors pass it
     #[arg(long)]

@@ -18,9 +18,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Legend: + new, ~ changed, - removed, > rerun, ! drifted (no successful run of this version), * overridden, ? awaiting approval.\n\nExamples:\n  runi plan\n  runi plan --env prod --out release.plan\n  runi apply release.plan"
-)]
+#[command(after_help = "\
+Legend: + new, ~ changed, - removed, > rerun, ! drifted (no successful run of this version), * \
+overridden, ? awaiting approval.
+
+Examples:
+  runi plan
+  runi plan --env prod --out release.plan
+  runi apply release.plan")]
 pub(crate) struct PlanArgs {
     /// Save the plan for `runi apply FILE`
     #[arg(long, value_name = "FILE")]

@@ -20,9 +20,13 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The source environment must set `outputs` in Runi.toml. Upstream outputs built in that environment are promoted too.\n\nExamples:\n  runi promote --env alice\n  runi promote clean-orders --env alice --to prod --yes"
-)]
+#[command(after_help = "\
+The source environment must set `outputs` in Runi.toml. Upstream outputs built in that \
+environment are promoted too.
+
+Examples:
+  runi promote --env alice
+  runi promote clean-orders --env alice --to prod --yes")]
 pub(crate) struct PromoteArgs {
     /// Scenarios to promote (default: all that have run in the environment)
     #[arg(value_name = "SCENARIO")]

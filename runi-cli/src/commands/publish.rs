@@ -24,9 +24,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "All versions are stored under REGISTRY/NAME. Remote registries use the credentials from `docker login`.\n\nExamples:\n  runi publish --to registry\n  runi publish --to registry --dry-run\n  runi publish --to oci://ghcr.io/acme"
-)]
+#[command(after_help = "\
+All versions are stored under REGISTRY/NAME. Remote registries use the credentials from `docker \
+login`.
+
+Examples:
+  runi publish --to registry
+  runi publish --to registry --dry-run
+  runi publish --to oci://ghcr.io/acme")]
 pub(crate) struct PublishArgs {
     /// A directory, or an OCI registry such as oci://ghcr.io/acme (default: `registry` under `[publish]` in Runi.toml)
     #[arg(long, value_name = "REGISTRY")]

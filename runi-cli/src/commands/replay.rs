@@ -22,9 +22,14 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Lists the quarantined records by default. Exits with 1 if a replayed record stays in quarantine.\n\nExamples:\n  runi replay clean-orders\n  runi replay clean-orders --export edit.jsonl && runi replay clean-orders --from edit.jsonl\n  runi replay clean-orders --unchanged\n  runi replay clean-orders --cluster"
-)]
+#[command(after_help = "\
+Lists the quarantined records by default. Exits with 1 if a replayed record stays in quarantine.
+
+Examples:
+  runi replay clean-orders
+  runi replay clean-orders --export edit.jsonl && runi replay clean-orders --from edit.jsonl
+  runi replay clean-orders --unchanged
+  runi replay clean-orders --cluster")]
 pub(crate) struct ReplayArgs {
     /// Scenario that quarantined the records
     #[arg(value_name = "SCENARIO")]

@@ -18,9 +18,13 @@ use runi_test::view;
 use std::sync::Arc;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Sensitive values are shown as ***. Nothing is written.\n\nExamples:\n  runi show AddSize\n  runi show clean-orders.orders --limit 5 --format json\n  runi show sizes --output --all --format arrow > sizes.arrow"
-)]
+#[command(after_help = "\
+Sensitive values are shown as ***. Nothing is written.
+
+Examples:
+  runi show AddSize
+  runi show clean-orders.orders --limit 5 --format json
+  runi show sizes --output --all --format arrow > sizes.arrow")]
 pub(crate) struct ShowArgs {
     /// Name of a source or a step; write SCENARIO.STEP if several scenarios have it
     #[arg(value_name = "STEP")]

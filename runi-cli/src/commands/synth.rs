@@ -25,9 +25,14 @@ use std::sync::Arc;
 const MAX_ROWS: u64 = 1 << 40;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Output is deterministic. Files generated with the same seed preserve referential integrity across contracts.\n\nExamples:\n  runi synth OrderRaw --rows 1000 --seed 7 --out orders.parquet\n  runi synth OrderRaw --locale de-DE --violations --out orders.csv\n  runi synth OrderRaw --like data/orders.csv --out orders.jsonl"
-)]
+#[command(after_help = "\
+Output is deterministic. Files generated with the same seed preserve referential integrity \
+across contracts.
+
+Examples:
+  runi synth OrderRaw --rows 1000 --seed 7 --out orders.parquet
+  runi synth OrderRaw --locale de-DE --violations --out orders.csv
+  runi synth OrderRaw --like data/orders.csv --out orders.jsonl")]
 pub(crate) struct SynthArgs {
     /// Contract that the rows must satisfy
     #[arg(value_name = "CONTRACT")]

@@ -31,9 +31,10 @@ pub(crate) enum TableCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi table history out/orders\n  runi table history out/orders --last 100 --format json"
-)]
+#[command(after_help = "\
+Examples:
+  runi table history out/orders
+  runi table history out/orders --last 100 --format json")]
 pub(crate) struct HistoryArgs {
     /// Path or URL of a Delta table
     #[arg(value_name = "TABLE")]
@@ -61,18 +62,23 @@ pub(crate) struct TaskArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The rows and their order in each partition stay the same.\n\nExamples:\n  runi table compact out/orders --yes"
-)]
+#[command(after_help = "\
+The rows and their order in each partition stay the same.
+
+Examples:
+  runi table compact out/orders --yes")]
 pub(crate) struct CompactArgs {
     #[command(flatten)]
     pub task: TaskArgs,
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "An incremental sink needs this after a contract field is widened, for example from int32 to int64. Rewrites all files.\n\nExamples:\n  runi table widen out/orders Order --yes"
-)]
+#[command(after_help = "\
+An incremental sink needs this after a contract field is widened, for example from int32 to \
+int64. Rewrites all files.
+
+Examples:
+  runi table widen out/orders Order --yes")]
 pub(crate) struct WidenArgs {
     #[command(flatten)]
     pub task: TaskArgs,
@@ -82,9 +88,10 @@ pub(crate) struct WidenArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi table vacuum out/orders\n  runi table vacuum out/orders --keep 30d --yes"
-)]
+#[command(after_help = "\
+Examples:
+  runi table vacuum out/orders
+  runi table vacuum out/orders --keep 30d --yes")]
 pub(crate) struct VacuumArgs {
     #[command(flatten)]
     pub task: TaskArgs,
@@ -94,9 +101,11 @@ pub(crate) struct VacuumArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The result is a new version with the old rows, so this can be undone too.\n\nExamples:\n  runi table restore out/orders --to 12 --yes"
-)]
+#[command(after_help = "\
+The result is a new version with the old rows, so this can be undone too.
+
+Examples:
+  runi table restore out/orders --to 12 --yes")]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     pub task: TaskArgs,

@@ -14,9 +14,12 @@ use runi_package::{Fetcher, PackageError, UpdateMode};
 use std::sync::Arc;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Afterwards, `runi diff` shows what the new versions change for this workspace.\n\nExamples:\n  runi update\n  runi update --locked"
-)]
+#[command(after_help = "\
+Afterwards, `runi diff` shows what the new versions change for this workspace.
+
+Examples:
+  runi update
+  runi update --locked")]
 pub(crate) struct UpdateArgs {
     /// Packages to update (default: all)
     #[arg(value_name = "PACKAGE")]

@@ -18,9 +18,15 @@ use serde_json::json;
 use std::sync::Arc;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "An artifact is referenced by its OCI image layout: DIR, DIR:VERSION or DIR@sha256:DIGEST.\n\nGiven two artifacts, prints a diff and exits with 3 if they differ.\n\nExamples:\n  runi artifact inspect\n  runi artifact inspect registry/orders:1.0.0\n  runi artifact inspect registry/orders:1.0.0 .runi/artifact"
-)]
+#[command(after_help = "\
+An artifact is referenced by its OCI image layout: DIR, DIR:VERSION or DIR@sha256:DIGEST.
+
+Given two artifacts, prints a diff and exits with 3 if they differ.
+
+Examples:
+  runi artifact inspect
+  runi artifact inspect registry/orders:1.0.0
+  runi artifact inspect registry/orders:1.0.0 .runi/artifact")]
 pub(crate) struct InspectArgs {
     /// Artifact to show (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]

@@ -11,9 +11,12 @@ use runi_sbom::{ArtifactError, ArtifactReference};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Useful for air-gapped hosts. Every command that accepts an artifact also accepts the archive.\n\nExamples:\n  runi artifact pack\n  runi artifact pack registry/orders:1.0.0 --out orders.tar"
-)]
+#[command(after_help = "\
+Useful for air-gapped hosts. Every command that accepts an artifact also accepts the archive.
+
+Examples:
+  runi artifact pack
+  runi artifact pack registry/orders:1.0.0 --out orders.tar")]
 pub(crate) struct PackArgs {
     /// Artifact to pack (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]

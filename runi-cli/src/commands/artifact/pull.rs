@@ -10,9 +10,13 @@ use runi_sbom::{Artifact, ArtifactError, ArtifactLocation, ArtifactReference, Oc
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Signatures are downloaded too, and verified by `runi run --artifact`. The target directory keeps only this version.\n\nExamples:\n  runi artifact pull registry/orders\n  runi artifact pull registry/orders:1.0.0 --out artifacts/orders"
-)]
+#[command(after_help = "\
+Signatures are downloaded too, and verified by `runi run --artifact`. The target directory keeps \
+only this version.
+
+Examples:
+  runi artifact pull registry/orders
+  runi artifact pull registry/orders:1.0.0 --out artifacts/orders")]
 pub(crate) struct PullArgs {
     /// Artifact to copy: DIR, DIR:VERSION, DIR@sha256:DIGEST or oci://HOST/REPOSITORY
     #[arg(value_name = "ARTIFACT")]

@@ -14,9 +14,10 @@ pub(crate) enum SbomCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi artifact sbom export > orders.cdx.json\n  runi artifact sbom export .runi/artifact --format spdx"
-)]
+#[command(after_help = "\
+Examples:
+  runi artifact sbom export > orders.cdx.json
+  runi artifact sbom export .runi/artifact --format spdx")]
 pub(crate) struct SbomExportArgs {
     /// Artifact to describe (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]

@@ -11,9 +11,13 @@ use runi_sbom::{ArtifactLocation, PublishedWorkspace};
 use serde::Serialize;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Searches the latest version of each artifact.\n\nExamples:\n  runi artifact search --in registry\n  runi artifact search email --in registry --format json\n  runi artifact search email --in oci://ghcr.io/acme"
-)]
+#[command(after_help = "\
+Searches the latest version of each artifact.
+
+Examples:
+  runi artifact search --in registry
+  runi artifact search email --in registry --format json
+  runi artifact search email --in oci://ghcr.io/acme")]
 pub(crate) struct SearchArgs {
     /// Substring to search for (default: list everything)
     #[arg(value_name = "TEXT", default_value = "")]

@@ -15,9 +15,14 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The scan runs offline against a directory of OSV advisories, such as the unpacked https://osv-vulnerabilities.storage.googleapis.com/crates.io/all.zip.\n\nExamples:\n  runi artifact secure\n  runi artifact secure --db advisories --vex judged.openvex.json\n  runi artifact secure .runi/artifact --format sarif"
-)]
+#[command(after_help = "\
+The scan runs offline against a directory of OSV advisories, such as the unpacked \
+https://osv-vulnerabilities.storage.googleapis.com/crates.io/all.zip.
+
+Examples:
+  runi artifact secure
+  runi artifact secure --db advisories --vex judged.openvex.json
+  runi artifact secure .runi/artifact --format sarif")]
 pub(crate) struct SecureArgs {
     /// Artifact to scan (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]

@@ -23,9 +23,14 @@ use runi_sbom::{
 use runi_test::report::TestResult;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Create a key with `runi artifact keys generate`. In CI, pass it in RUNI_SIGNING_KEY.\n\nExamples:\n  runi artifact sign\n  runi artifact sign --key release\n  runi artifact sign registry/orders:1.0.0\n  runi artifact sign --against registry/orders:1.0.0"
-)]
+#[command(after_help = "\
+Create a key with `runi artifact keys generate`. In CI, pass it in RUNI_SIGNING_KEY.
+
+Examples:
+  runi artifact sign
+  runi artifact sign --key release
+  runi artifact sign registry/orders:1.0.0
+  runi artifact sign --against registry/orders:1.0.0")]
 pub(crate) struct SignArgs {
     /// Artifact to sign (default: build the current workspace)
     #[arg(value_name = "ARTIFACT")]

@@ -15,9 +15,15 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Works offline. Keys and policy come from the current workspace's `Runi.toml`, never from the artifact.\n\nExamples:\n  runi artifact verify\n  runi artifact verify registry/orders:1.0.0\n  runi artifact verify registry/orders --policy Runi.toml\n  runi artifact verify out/orders.parquet"
-)]
+#[command(after_help = "\
+Works offline. Keys and policy come from the current workspace's `Runi.toml`, never from the \
+artifact.
+
+Examples:
+  runi artifact verify
+  runi artifact verify registry/orders:1.0.0
+  runi artifact verify registry/orders --policy Runi.toml
+  runi artifact verify out/orders.parquet")]
 pub(crate) struct VerifyArgs {
     /// Artifact to verify, or an output file of `runi run --sign`
     #[arg(value_name = "ARTIFACT", default_value = ".runi/artifact")]

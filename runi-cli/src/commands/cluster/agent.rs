@@ -8,9 +8,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "`runi cluster join-token --agent` on another node prints the token, which is only needed for the first start.\n\nExamples:\n  runi cluster agent --join runi-join-eyJhZGR… --data finance=/srv/finance\n  runi cluster agent --data /srv/data --label zone=eu --taint gpu"
-)]
+#[command(after_help = "\
+`runi cluster join-token --agent` on another node prints the token, which is only needed for the \
+first start.
+
+Examples:
+  runi cluster agent --join runi-join-eyJhZGR… --data finance=/srv/finance
+  runi cluster agent --data /srv/data --label zone=eu --taint gpu")]
 pub(crate) struct AgentArgs {
     #[command(flatten)]
     pub node: NodeArgs,

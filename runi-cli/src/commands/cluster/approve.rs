@@ -12,9 +12,13 @@ use runi_api::v1::{ApproveRequest, Demand, ListProposalsRequest, Proposal};
 use std::fmt::Write as _;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "A herd requires approvals through `[approvals]` in its file. Each approval covers exactly one change, and you cannot approve your own.\n\nExamples:\n  runi cluster approve\n  runi cluster approve 9c1e52d08a3d4b7e9c215d0a7e4b9f136f1c0e52"
-)]
+#[command(after_help = "\
+A herd requires approvals through `[approvals]` in its file. Each approval covers exactly one \
+change, and you cannot approve your own.
+
+Examples:
+  runi cluster approve
+  runi cluster approve 9c1e52d08a3d4b7e9c215d0a7e4b9f136f1c0e52")]
 pub(crate) struct ApproveArgs {
     /// Change to approve (default: list pending changes)
     #[arg(value_name = "ID")]

@@ -12,9 +12,14 @@ use runi_api::json;
 use runi_api::v1::{AuditRecord, ReadAuditRequest};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The log is hash-chained and verified on every call. Exits with 3 if it has been tampered with. Store the last hash elsewhere to detect a replacement of the whole log.\n\nExamples:\n  runi cluster audit\n  runi cluster audit --herd finance\n  runi cluster audit --last 1000 --format json"
-)]
+#[command(after_help = "\
+The log is hash-chained and verified on every call. Exits with 3 if it has been tampered with. \
+Store the last hash elsewhere to detect a replacement of the whole log.
+
+Examples:
+  runi cluster audit
+  runi cluster audit --herd finance
+  runi cluster audit --last 1000 --format json")]
 pub(crate) struct AuditArgs {
     /// Filter by herd; requires `read:audit` in that herd
     #[arg(long, value_name = "HERD", value_parser = NonEmptyStringValueParser::new())]

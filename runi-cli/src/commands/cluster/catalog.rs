@@ -15,9 +15,14 @@ use runi_api::v1::{
 use runi_model::diagnostics::nearest;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The counts of written and quarantined rows come from the last successful run.\n\nExamples:\n  runi cluster catalog\n  runi cluster catalog --herd finance --format json\n  runi cluster catalog out/orders.parquet\n  runi cluster catalog out/orders.parquet --annotate 'known-issue=The shop has sent no orders for May 3.'"
-)]
+#[command(after_help = "\
+The counts of written and quarantined rows come from the last successful run.
+
+Examples:
+  runi cluster catalog
+  runi cluster catalog --herd finance --format json
+  runi cluster catalog out/orders.parquet
+  runi cluster catalog out/orders.parquet --annotate 'known-issue=The shop has sent no orders for May 3.'")]
 pub(crate) struct CatalogArgs {
     /// Location or ID of a dataset to describe in detail
     #[arg(value_name = "DATASET")]

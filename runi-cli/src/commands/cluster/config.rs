@@ -41,9 +41,12 @@ pub(crate) struct NameArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The override applies to future runs. Use `runi runs trigger` to start one.\n\nExamples:\n  runi cluster config set least 0.7 --until 2027-01-31 --env prod\n  runi cluster config set clean-orders.memory 4GiB --until 2027-01-31T06:00:00Z --reason INC-47"
-)]
+#[command(after_help = "\
+The override applies to future runs. Use `runi runs trigger` to start one.
+
+Examples:
+  runi cluster config set least 0.7 --until 2027-01-31 --env prod
+  runi cluster config set clean-orders.memory 4GiB --until 2027-01-31T06:00:00Z --reason INC-47")]
 pub(crate) struct SetArgs {
     #[command(flatten)]
     pub name: NameArgs,

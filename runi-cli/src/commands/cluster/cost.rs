@@ -12,9 +12,13 @@ use runi_api::v1::{Budget, CostReport, GetCostRequest, Prices, SetPricesRequest}
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Dates are in UTC. Memory is charged by reservation, and failed attempts are included.\n\nExamples:\n  runi cluster cost\n  runi cluster cost --herd finance --by dataset\n  runi cluster cost --from 2026-01-01 --until 2026-01-31 --format focus"
-)]
+#[command(after_help = "\
+Dates are in UTC. Memory is charged by reservation, and failed attempts are included.
+
+Examples:
+  runi cluster cost
+  runi cluster cost --herd finance --by dataset
+  runi cluster cost --from 2026-01-01 --until 2026-01-31 --format focus")]
 pub(crate) struct CostArgs {
     #[command(subcommand)]
     command: Option<CostCommand>,
@@ -52,9 +56,9 @@ enum Format {
 #[derive(Debug, Subcommand)]
 enum CostCommand {
     /// Set unit prices (administrators only)
-    #[command(
-        after_help = "Examples:\n  runi cluster cost set-prices --currency EUR --cpu 0.04 --memory 0.005"
-    )]
+    #[command(after_help = "\
+Examples:
+  runi cluster cost set-prices --currency EUR --cpu 0.04 --memory 0.005")]
     SetPrices(PricesArgs),
 }
 

@@ -17,9 +17,14 @@ const DAY: i64 = 24 * 3600;
 const DAYS: i64 = 90;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The report is evidence for an auditor, not a statement of compliance. Exits with 3 if the audit log has been tampered with.\n\nExamples:\n  runi cluster evidence --framework soc2\n  runi cluster evidence --framework gdpr --herd finance\n  runi cluster evidence --framework iso27001 --from 2026-01-01 --until 2026-03-31 --format oscal"
-)]
+#[command(after_help = "\
+The report is evidence for an auditor, not a statement of compliance. Exits with 3 if the audit \
+log has been tampered with.
+
+Examples:
+  runi cluster evidence --framework soc2
+  runi cluster evidence --framework gdpr --herd finance
+  runi cluster evidence --framework iso27001 --from 2026-01-01 --until 2026-03-31 --format oscal")]
 pub(crate) struct EvidenceArgs {
     /// Compliance framework to map the evidence to
     #[arg(long, value_enum, value_name = "NAME")]

@@ -17,9 +17,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "`runi up --join` and `runi cluster agent --join` join and start in one step.\n\nExamples:\n  runi cluster join server.token --state /var/lib/runi\n  runi cluster join --agent runi-join-eyJhZGR…"
-)]
+#[command(after_help = "\
+`runi up --join` and `runi cluster agent --join` join and start in one step.
+
+Examples:
+  runi cluster join server.token --state /var/lib/runi
+  runi cluster join --agent runi-join-eyJhZGR…")]
 pub(crate) struct JoinArgs {
     /// Join token from `runi cluster join-token`, or a file that contains it
     #[arg(value_name = "TOKEN|FILE", value_parser = parse_join_token)]
@@ -32,9 +35,12 @@ pub(crate) struct JoinArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Stops Runi on this node and deletes its keys and its replica of the state. No account is required. To remove an unreachable node, use `runi cluster remove`.\n\nExamples:\n  runi cluster leave"
-)]
+#[command(after_help = "\
+Stops Runi on this node and deletes its keys and its replica of the state. No account is \
+required. To remove an unreachable node, use `runi cluster remove`.
+
+Examples:
+  runi cluster leave")]
 pub(crate) struct LeaveArgs {
     /// State directory of this node (default: ~/.local/state/runi/cluster)
     #[arg(long, value_name = "DIR")]
@@ -42,18 +48,22 @@ pub(crate) struct LeaveArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The backup contains the cluster's keys, so anyone who has it can read all secrets.\n\nExamples:\n  runi cluster backup monday.backup"
-)]
+#[command(after_help = "\
+The backup contains the cluster's keys, so anyone who has it can read all secrets.
+
+Examples:
+  runi cluster backup monday.backup")]
 pub(crate) struct BackupArgs {
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Accounts, secrets, scenarios and agents remain valid. Other servers must rejoin.\n\nExamples:\n  runi cluster restore monday.backup --state /var/lib/runi && runi up --state /var/lib/runi"
-)]
+#[command(after_help = "\
+Accounts, secrets, scenarios and agents remain valid. Other servers must rejoin.
+
+Examples:
+  runi cluster restore monday.backup --state /var/lib/runi && runi up --state /var/lib/runi")]
 pub(crate) struct RestoreArgs {
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
@@ -62,9 +72,15 @@ pub(crate) struct RestoreArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Servers replicate the cluster state and need a quorum, so run 1, 3 or 5 of them. Agents only execute runs.\n\nExamples:\n  runi cluster join-token\n  runi cluster join-token --agent\n  runi cluster join-token --agent --herd finance --herd shop\n  runi cluster join-token --revoke"
-)]
+#[command(after_help = "\
+Servers replicate the cluster state and need a quorum, so run 1, 3 or 5 of them. Agents only \
+execute runs.
+
+Examples:
+  runi cluster join-token
+  runi cluster join-token --agent
+  runi cluster join-token --agent --herd finance --herd shop
+  runi cluster join-token --revoke")]
 pub(crate) struct JoinTokenArgs {
     /// Create a token for agents instead of a server
     #[arg(long)]
@@ -78,9 +94,13 @@ pub(crate) struct JoinTokenArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Use this for a node that is permanently down; on a healthy one, run `runi cluster leave`. To rejoin, the node needs an empty state directory and a join token. If it was compromised, also run `runi cluster join-token --revoke`.\n\nExamples:\n  runi cluster remove node-3"
-)]
+#[command(after_help = "\
+Use this for a node that is permanently down; on a healthy one, run `runi cluster leave`. To \
+rejoin, the node needs an empty state directory and a join token. If it was compromised, also \
+run `runi cluster join-token --revoke`.
+
+Examples:
+  runi cluster remove node-3")]
 pub(crate) struct RemoveArgs {
     /// Node name
     #[arg(value_name = "NAME")]
@@ -88,9 +108,12 @@ pub(crate) struct RemoveArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Active runs continue.\n\nExamples:\n  runi cluster drain node-3 --wait\n  runi cluster drain node-3 --undo"
-)]
+#[command(after_help = "\
+Active runs continue.
+
+Examples:
+  runi cluster drain node-3 --wait
+  runi cluster drain node-3 --undo")]
 pub(crate) struct DrainArgs {
     /// Node name
     #[arg(value_name = "NAME")]

@@ -12,9 +12,14 @@ use clap::Args;
 use runi_api::v1::{ListReleasesRequest, MakePlanRequest};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Rolls back to the previous version by default. The cluster stores all artifacts, so no repository is needed.\n\nExamples:\n  runi cluster rollback\n  runi cluster rollback --list\n  runi cluster rollback --to sha256:3f2a --env prod"
-)]
+#[command(after_help = "\
+Rolls back to the previous version by default. The cluster stores all artifacts, so no \
+repository is needed.
+
+Examples:
+  runi cluster rollback
+  runi cluster rollback --list
+  runi cluster rollback --to sha256:3f2a --env prod")]
 pub(crate) struct RollbackArgs {
     /// List the deployed versions instead
     #[arg(long, conflicts_with = "to")]

@@ -18,9 +18,11 @@ pub(crate) enum SecretCommand {
     /// Store a secret, or replace its value
     Set(ReplaceArgs),
     /// Replace a secret that the cluster has generated with a new one
-    #[command(
-        after_help = "Use `set` for passwords, which must also be changed in the external system.\n\nExamples:\n  runi cluster secret rotate finance/mask-key --force"
-    )]
+    #[command(after_help = "\
+Use `set` for passwords, which must also be changed in the external system.
+
+Examples:
+  runi cluster secret rotate finance/mask-key --force")]
     Rotate(ReplaceArgs),
     /// List secrets without their values
     #[command(after_help = "Examples:\n  runi cluster secret list")]
@@ -31,9 +33,12 @@ pub(crate) enum SecretCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Reads the value from stdin, or prompts for it.\n\nExamples:\n  runi cluster secret set finance/mask-key\n  runi cluster secret set finance/warehouse < password.txt"
-)]
+#[command(after_help = "\
+Reads the value from stdin, or prompts for it.
+
+Examples:
+  runi cluster secret set finance/mask-key
+  runi cluster secret set finance/warehouse < password.txt")]
 pub(crate) struct NameArgs {
     /// The herd and the name, as in `secret://HERD/NAME`
     #[arg(value_name = "HERD/NAME")]

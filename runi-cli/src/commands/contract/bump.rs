@@ -16,9 +16,10 @@ use runi_model::scalar::Version;
 use std::path::Path;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi contract bump\n  runi contract bump Order --against v1.2.0 --dry-run"
-)]
+#[command(after_help = "\
+Examples:
+  runi contract bump
+  runi contract bump Order --against v1.2.0 --dry-run")]
 pub(crate) struct ContractBumpArgs {
     /// Contracts to bump (default: all that changed)
     #[arg(value_name = "CONTRACT")]

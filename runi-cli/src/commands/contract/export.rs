@@ -14,9 +14,13 @@ use std::path::Path;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Formats: odcs, json-schema, avro, protobuf, sql, arrow, markdown.\n\nExamples:\n  runi contract export OrderRaw --to odcs\n  runi contract export --to avro --out schemas\n  runi contract export OrderRaw --to sql --dialect postgres"
-)]
+#[command(after_help = "\
+Formats: odcs, json-schema, avro, protobuf, sql, arrow, markdown.
+
+Examples:
+  runi contract export OrderRaw --to odcs
+  runi contract export --to avro --out schemas
+  runi contract export OrderRaw --to sql --dialect postgres")]
 pub(crate) struct ContractExportArgs {
     /// Contracts to export (default: all)
     #[arg(value_name = "CONTRACT")]

@@ -30,9 +30,17 @@ use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Formats: go, rust, json-schema, avro, protobuf, sql, odcs, csv, spreadsheet, json, parquet, arrow.\nAn existing contract keeps the parts that its source cannot contain, such as owner, keys and rules.\n\nExamples:\n  runi contract gen models/order.go\n  runi contract gen src/models.rs --type Order --check\n  runi contract gen data/orders.csv --name OrderRaw --check\n  runi contract gen --connection shop sales.orders"
-)]
+#[command(after_help = "\
+Formats: go, rust, json-schema, avro, protobuf, sql, odcs, csv, spreadsheet, json, parquet, \
+arrow.
+An existing contract keeps the parts that its source cannot contain, such as owner, keys and \
+rules.
+
+Examples:
+  runi contract gen models/order.go
+  runi contract gen src/models.rs --type Order --check
+  runi contract gen data/orders.csv --name OrderRaw --check
+  runi contract gen --connection shop sales.orders")]
 pub(crate) struct ContractGenArgs {
     /// Files to read; `-` reads stdin. With `--connection`, tables, schemas or topics (default: all)
     #[arg(value_name = "SOURCE", required_unless_present = "connection")]

@@ -12,9 +12,10 @@ use runi_diff::history::ContractVersion;
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi contract history Order\n  runi contract history Order --from v1.2.0 --format json"
-)]
+#[command(after_help = "\
+Examples:
+  runi contract history Order
+  runi contract history Order --from v1.2.0 --format json")]
 pub(crate) struct ContractHistoryArgs {
     /// Contract, which may have been deleted
     #[arg(value_name = "CONTRACT")]

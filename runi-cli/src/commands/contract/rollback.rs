@@ -18,9 +18,12 @@ use runi_model::scalar::Version;
 use std::path::Path;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Changes only the working copy. The restored contract gets a new version.\n\nExamples:\n  runi contract rollback Order 1.1.0\n  runi contract rollback Order 3f2a91c --dry-run"
-)]
+#[command(after_help = "\
+Changes only the working copy. The restored contract gets a new version.
+
+Examples:
+  runi contract rollback Order 1.1.0
+  runi contract rollback Order 3f2a91c --dry-run")]
 pub(crate) struct ContractRollbackArgs {
     /// Contract to restore
     #[arg(value_name = "CONTRACT")]

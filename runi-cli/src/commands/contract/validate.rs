@@ -19,9 +19,11 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi contract validate\n  runi contract validate OrderRaw --data data/orders.csv\n  runi contract validate Order --connection shop --data sales.orders"
-)]
+#[command(after_help = "\
+Examples:
+  runi contract validate
+  runi contract validate OrderRaw --data data/orders.csv
+  runi contract validate Order --connection shop --data sales.orders")]
 pub(crate) struct ContractValidateArgs {
     /// Contract to check (default: all)
     #[arg(value_name = "CONTRACT")]

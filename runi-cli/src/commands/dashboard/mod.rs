@@ -23,9 +23,16 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Prints a URL and serves the dashboard, with your account's permissions, until you press Ctrl-C.\n\nWith `--out`, writes a static site from the local run log instead. It needs no cluster and contains no row data.\n\nExamples:\n  runi dashboard\n  runi dashboard --port 7412\n  runi dashboard --out public"
-)]
+#[command(after_help = "\
+Prints a URL and serves the dashboard, with your account's permissions, until you press Ctrl-C.
+
+With `--out`, writes a static site from the local run log instead. It needs no cluster and \
+contains no row data.
+
+Examples:
+  runi dashboard
+  runi dashboard --port 7412
+  runi dashboard --out public")]
 pub(crate) struct DashboardArgs {
     /// Local port (default: any free port)
     #[arg(long, value_name = "PORT")]

@@ -16,9 +16,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi init\n  runi init demo --template empty\n  runi init shop --from data/orders.csv\n  runi init shop --from postgres://ann@localhost/shop\n  runi init shop --from kafka://localhost:9092"
-)]
+#[command(after_help = "\
+Examples:
+  runi init
+  runi init demo --template empty
+  runi init shop --from data/orders.csv
+  runi init shop --from postgres://ann@localhost/shop
+  runi init shop --from kafka://localhost:9092")]
 pub(crate) struct InitArgs {
     /// Directory of the workspace, which is created if it does not exist
     #[arg(value_name = "DIR", default_value = ".")]

@@ -17,9 +17,12 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Prints JSON lines. Uses the keys of the environment and of all herds.\n\nExamples:\n  runi privacy decrypt customers.csv --contract Customer\n  runi privacy decrypt customers.csv --contract Customer --key secret://crm/key-2025"
-)]
+#[command(after_help = "\
+Prints JSON lines. Uses the keys of the environment and of all herds.
+
+Examples:
+  runi privacy decrypt customers.csv --contract Customer
+  runi privacy decrypt customers.csv --contract Customer --key secret://crm/key-2025")]
 pub(crate) struct DecryptArgs {
     /// File, or directory of a Delta table, that a sink has written
     #[arg(value_name = "FILE")]

@@ -23,9 +23,14 @@ use std::fmt::Write;
 use std::io::{IsTerminal, Read};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "This is a dry run unless you pass `--yes`. Exits with 1 if some of the data subject's data may remain.\n\nExamples:\n  runi privacy erase Order.email=ann@example.com\n  runi privacy erase Order.email=ann@example.com --yes --format json\n  runi privacy erase Order.email=ann@example.com --cluster"
-)]
+#[command(after_help = "\
+This is a dry run unless you pass `--yes`. Exits with 1 if some of the data subject's data may \
+remain.
+
+Examples:
+  runi privacy erase Order.email=ann@example.com
+  runi privacy erase Order.email=ann@example.com --yes --format json
+  runi privacy erase Order.email=ann@example.com --cluster")]
 pub(crate) struct EraseArgs {
     /// CONTRACT.FIELD=VALUE, or CONTRACT.FIELD to read the value from stdin
     #[arg(value_name = "SUBJECT")]

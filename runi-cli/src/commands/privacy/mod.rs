@@ -13,9 +13,14 @@ use clap::{Args, Subcommand, ValueEnum};
 use runi_lang::privacy::PrivacyReport;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Without a subcommand, shows where sensitive fields flow and prints the record of processing activities (GDPR Article 30). Set controller, officer, purpose, subjects, recipients, transfers and measures under [privacy] in Runi.toml or in a herd.\n\nExamples:\n  runi privacy\n  runi privacy --env prod --format html > privacy.html"
-)]
+#[command(after_help = "\
+Without a subcommand, shows where sensitive fields flow and prints the record of processing \
+activities (GDPR Article 30). Set controller, officer, purpose, subjects, recipients, transfers \
+and measures under [privacy] in Runi.toml or in a herd.
+
+Examples:
+  runi privacy
+  runi privacy --env prod --format html > privacy.html")]
 pub(crate) struct PrivacyArgs {
     #[command(subcommand)]
     pub command: Option<PrivacyCommand>,

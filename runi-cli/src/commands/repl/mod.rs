@@ -20,9 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 #[derive(Debug, Clone, Args)]
-#[command(
-    after_help = "Sensitive values are shown as ***. Only `:export` writes files, and `:help` explains the lines.\n\nExamples:\n  runi repl\n  runi repl data/orders.csv\n  runi repl -c 'orders | sort -amount | take 3' --format json"
-)]
+#[command(after_help = "\
+Sensitive values are shown as ***. Only `:export` writes files, and `:help` explains the lines.
+
+Examples:
+  runi repl
+  runi repl data/orders.csv
+  runi repl -c 'orders | sort -amount | take 3' --format json")]
 pub(crate) struct ReplArgs {
     /// Data files, directories with them, or a database (default: the tables of the workspace)
     #[arg(value_name = "DATA")]

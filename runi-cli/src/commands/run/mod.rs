@@ -35,9 +35,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Selectors: a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with upstream scenarios), NAME+ (with downstream scenarios).\n\nExamples:\n  runi run\n  runi run clean-orders --env prod\n  runi run +clean-orders --format json\n  runi run --changed\n  runi run --jobs 4\n  runi run --artifact registry/orders:1.0.0"
-)]
+#[command(after_help = "\
+Selectors: a name or glob, @tag, layer:NAME, domain:NAME, +NAME (with upstream scenarios), NAME+ \
+(with downstream scenarios).
+
+Examples:
+  runi run
+  runi run clean-orders --env prod
+  runi run +clean-orders --format json
+  runi run --changed
+  runi run --jobs 4
+  runi run --artifact registry/orders:1.0.0")]
 pub(crate) struct RunArgs {
     /// Scenarios to run (default: all)
     #[arg(value_name = "SCENARIO")]

@@ -11,9 +11,12 @@ use runi_api::v1::run::State;
 use runi_api::v1::{CancelRunRequest, ListRunsRequest, Run};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Downstream runs that are waiting for it are skipped.\n\nExamples:\n  runi runs cancel clean-orders\n  runi runs cancel load-orders --all"
-)]
+#[command(after_help = "\
+Downstream runs that are waiting for it are skipped.
+
+Examples:
+  runi runs cancel clean-orders
+  runi runs cancel load-orders --all")]
 pub(crate) struct CancelArgs {
     /// Run ID, or a scenario name for its latest run
     #[arg(value_name = "RUN")]

@@ -10,9 +10,10 @@ use runi_api::v1::{GetRunRequest, LogChunk, ReadLogRequest};
 use runi_model::record::RunRecord;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi runs logs clean-orders\n  runi runs logs clean-orders --follow"
-)]
+#[command(after_help = "\
+Examples:
+  runi runs logs clean-orders
+  runi runs logs clean-orders --follow")]
 pub(crate) struct LogsArgs {
     /// Run ID, or a scenario name for its latest run
     #[arg(value_name = "RUN")]

@@ -28,9 +28,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi runs\n  runi runs clean-orders --last 5 --format json\n  runi runs --intervals\n  runi runs --cluster\n  runi runs --verify"
-)]
+#[command(after_help = "\
+Examples:
+  runi runs
+  runi runs clean-orders --last 5 --format json
+  runi runs --intervals
+  runi runs --cluster
+  runi runs --verify")]
 pub(crate) struct RunsArgs {
     #[command(subcommand)]
     pub command: Option<RunsCommand>,
@@ -67,14 +71,19 @@ pub(crate) enum RunsCommand {
     /// Cancel a cluster run
     Cancel(cancel::CancelArgs),
     /// Pause schedules and streams
-    #[command(
-        after_help = "Scheduled runs that have already started continue, and `runi runs trigger` still works.\n\nExamples:\n  runi runs pause clean-orders\n  runi runs pause --env prod"
-    )]
+    #[command(after_help = "\
+Scheduled runs that have already started continue, and `runi runs trigger` still works.
+
+Examples:
+  runi runs pause clean-orders
+  runi runs pause --env prod")]
     Pause(pause::PauseArgs),
     /// Resume paused schedules and streams
-    #[command(
-        after_help = "Missed runs are caught up, as far as `catch_up` allows.\n\nExamples:\n  runi runs resume clean-orders"
-    )]
+    #[command(after_help = "\
+Missed runs are caught up, as far as `catch_up` allows.
+
+Examples:
+  runi runs resume clean-orders")]
     Resume(pause::PauseArgs),
 }
 

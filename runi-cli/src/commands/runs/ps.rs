@@ -10,9 +10,14 @@ use runi_api::json;
 use runi_api::v1::{ListScenariosRequest, ListSchedulesRequest};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "A scenario is late if no run succeeds within an hour of its due time; `@schedule(late=…)` changes this threshold. Times are in UTC.\n\nExamples:\n  runi runs ps\n  runi runs ps --schedules\n  runi runs ps --late --format json"
-)]
+#[command(after_help = "\
+A scenario is late if no run succeeds within an hour of its due time; `@schedule(late=…)` \
+changes this threshold. Times are in UTC.
+
+Examples:
+  runi runs ps
+  runi runs ps --schedules
+  runi runs ps --late --format json")]
 pub(crate) struct PsArgs {
     /// Filter by workspace
     #[arg(long, value_name = "NAME")]

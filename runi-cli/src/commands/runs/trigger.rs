@@ -12,9 +12,14 @@ use runi_api::v1::StartRunsRequest;
 use runi_lang::workspace::manifest::DEFAULT_ENVIRONMENT;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "NAME+ includes downstream scenarios. `--start` begins a backfill with one run per interval. An unscheduled stream restarts only if you name it.\n\nExamples:\n  runi runs trigger clean-orders\n  runi runs trigger load-orders+ --start 2026-01-01 --end 2026-01-31\n  runi runs trigger --workspace shop --env prod --wait"
-)]
+#[command(after_help = "\
+NAME+ includes downstream scenarios. `--start` begins a backfill with one run per interval. An \
+unscheduled stream restarts only if you name it.
+
+Examples:
+  runi runs trigger clean-orders
+  runi runs trigger load-orders+ --start 2026-01-01 --end 2026-01-31
+  runi runs trigger --workspace shop --env prod --wait")]
 pub(crate) struct TriggerArgs {
     /// Scenarios to run (default: all)
     #[arg(value_name = "SCENARIO")]

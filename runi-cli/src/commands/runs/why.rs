@@ -14,9 +14,11 @@ use runi_api::v1::ExplainRunRequest;
 const AGENTS: usize = 10;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Each placement decision lists the agents and whether they were eligible at the time.\n\nExamples:\n  runi runs why clean-orders"
-)]
+#[command(after_help = "\
+Each placement decision lists the agents and whether they were eligible at the time.
+
+Examples:
+  runi runs why clean-orders")]
 pub(crate) struct WhyArgs {
     /// Run ID, or a scenario name for its latest run
     #[arg(value_name = "RUN")]

@@ -32,9 +32,19 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Selectors: a step name, a scenario name or glob, @tag, layer:NAME, domain:NAME, +NAME (with upstream scenarios), NAME+ (with downstream scenarios).\nUse `runi watch` to test on every edit.\n\nExamples:\n  runi test\n  runi test clean-orders\n  runi test layer:silver\n  runi test --update\n  runi test --coverage\n  runi test clean-orders --properties --rows 20\n  runi test --changed-since origin/main --partition 1/2 --format junit"
-)]
+#[command(after_help = "\
+Selectors: a step name, a scenario name or glob, @tag, layer:NAME, domain:NAME, +NAME (with \
+upstream scenarios), NAME+ (with downstream scenarios).
+Use `runi watch` to test on every edit.
+
+Examples:
+  runi test
+  runi test clean-orders
+  runi test layer:silver
+  runi test --update
+  runi test --coverage
+  runi test clean-orders --properties --rows 20
+  runi test --changed-since origin/main --partition 1/2 --format junit")]
 pub(crate) struct TestArgs {
     /// Scenarios or steps to test (default: all)
     #[arg(value_name = "NAME")]

@@ -9,9 +9,16 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Without `--join`, bootstraps a single-node cluster and saves credentials for `runi apply` and other client commands. Without `--data`, scenarios can access the current workspace.\n\nExamples:\n  runi up\n  runi up --data finance=/srv/finance --data shop=/srv/shop\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.1\n  runi up --listen 0.0.0.0:7411 --address 10.0.0.2 --join runi-join-eyJhZGR…\n  runi up --scale-up-command ./add-node --scale-down-command ./remove-node --autoscale-max 10"
-)]
+#[command(after_help = "\
+Without `--join`, bootstraps a single-node cluster and saves credentials for `runi apply` and \
+other client commands. Without `--data`, scenarios can access the current workspace.
+
+Examples:
+  runi up
+  runi up --data finance=/srv/finance --data shop=/srv/shop
+  runi up --listen 0.0.0.0:7411 --address 10.0.0.1
+  runi up --listen 0.0.0.0:7411 --address 10.0.0.2 --join runi-join-eyJhZGR…
+  runi up --scale-up-command ./add-node --scale-down-command ./remove-node --autoscale-max 10")]
 pub(crate) struct UpArgs {
     /// Address to listen on
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7411")]

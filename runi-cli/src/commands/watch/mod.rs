@@ -27,9 +27,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Accepts the same selectors as `runi test`. Press Ctrl-C to stop.\n\nExamples:\n  runi watch\n  runi watch clean-orders+ --run\n  runi watch --poll --format json"
-)]
+#[command(after_help = "\
+Accepts the same selectors as `runi test`. Press Ctrl-C to stop.
+
+Examples:
+  runi watch
+  runi watch clean-orders+ --run
+  runi watch --poll --format json")]
 pub(crate) struct WatchArgs {
     /// Scenarios or steps to test and run (default: all)
     #[arg(value_name = "NAME")]

@@ -10,9 +10,13 @@ use runi_lang::workspace::manifest::{KeyOwner, Purpose, TrustedKey};
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Prompts for a passphrase unless RUNI_KEY_PASSPHRASE is set. The public key is added to `Runi.toml`, which you should commit.\n\nExamples:\n  runi artifact keys generate release\n  runi artifact keys generate release --until 2030-12-31"
-)]
+#[command(after_help = "\
+Prompts for a passphrase unless RUNI_KEY_PASSPHRASE is set. The public key is added to \
+`Runi.toml`, which you should commit.
+
+Examples:
+  runi artifact keys generate release
+  runi artifact keys generate release --until 2030-12-31")]
 pub(crate) struct KeysGenerateArgs {
     /// Name of the key
     #[arg(value_name = "NAME")]

@@ -10,9 +10,10 @@ use clap::Args;
 use runi_lang::workspace::manifest::{KeyOwner, TrustedKey};
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi artifact keys list\n  runi artifact keys list --format json"
-)]
+#[command(after_help = "\
+Examples:
+  runi artifact keys list
+  runi artifact keys list --format json")]
 pub(crate) struct KeysListArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]

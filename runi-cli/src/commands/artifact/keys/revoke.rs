@@ -8,9 +8,11 @@ use clap::Args;
 use runi_lang::workspace::manifest::TrustedKey;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Use this if the key may be compromised. Everything it signed must be re-signed with another key.\n\nExamples:\n  runi artifact keys revoke release"
-)]
+#[command(after_help = "\
+Use this if the key may be compromised. Everything it signed must be re-signed with another key.
+
+Examples:
+  runi artifact keys revoke release")]
 pub(crate) struct KeysRevokeArgs {
     /// Name of the key
     #[arg(value_name = "NAME")]

@@ -11,9 +11,13 @@ use runi_lang::workspace::manifest::{KeyOwner, TrustedKey};
 use runi_model::scalar::Date;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Artifacts signed with the old key keep running until it expires. Re-sign them with `runi artifact sign ARTIFACT` to use them for longer.\n\nExamples:\n  runi artifact keys rotate release\n  runi artifact keys rotate release --days 30"
-)]
+#[command(after_help = "\
+Artifacts signed with the old key keep running until it expires. Re-sign them with `runi \
+artifact sign ARTIFACT` to use them for longer.
+
+Examples:
+  runi artifact keys rotate release
+  runi artifact keys rotate release --days 30")]
 pub(crate) struct KeysRotateArgs {
     /// Name of the key
     #[arg(value_name = "NAME")]

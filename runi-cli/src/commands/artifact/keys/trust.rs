@@ -9,9 +9,13 @@ use runi_lang::workspace::manifest::{Identity, KeyOwner, Purpose};
 use runi_sbom::PublicKey;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "`runi artifact keys list` prints public keys. A GitHub Actions workflow is trusted by its identity instead; `*` matches any branch or tag.\n\nExamples:\n  runi artifact keys trust alice alice.pem\n  runi artifact keys trust ci https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main"
-)]
+#[command(after_help = "\
+`runi artifact keys list` prints public keys. A GitHub Actions workflow is trusted by its \
+identity instead; `*` matches any branch or tag.
+
+Examples:
+  runi artifact keys trust alice alice.pem
+  runi artifact keys trust ci https://github.com/acme/orders/.github/workflows/release.yml@refs/heads/main")]
 pub(crate) struct KeysTrustArgs {
     /// Name of the key in this workspace
     #[arg(value_name = "NAME")]

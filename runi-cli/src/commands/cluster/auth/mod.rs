@@ -40,9 +40,16 @@ pub(crate) enum AuthCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Register a public OpenID Connect client with the redirect URI `http://127.0.0.1`. Herd roles can then refer to the provider's accounts and groups.\n\nFor GitHub Actions, `--require` restricts which jobs may log in.\n\nExamples:\n  runi cluster auth trust https://login.example.com --client-id runi\n  runi cluster auth trust https://token.actions.githubusercontent.com --require repository=acme/pipelines\n  runi cluster auth trust https://login.example.com --undo"
-)]
+#[command(after_help = "\
+Register a public OpenID Connect client with the redirect URI `http://127.0.0.1`. Herd roles can \
+then refer to the provider's accounts and groups.
+
+For GitHub Actions, `--require` restricts which jobs may log in.
+
+Examples:
+  runi cluster auth trust https://login.example.com --client-id runi
+  runi cluster auth trust https://token.actions.githubusercontent.com --require repository=acme/pipelines
+  runi cluster auth trust https://login.example.com --undo")]
 pub(crate) struct TrustArgs {
     /// Issuer URL of the provider
     #[arg(value_name = "URL")]
@@ -71,9 +78,12 @@ pub(crate) struct TrustArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "RBAC roles are defined under `[roles]` in the herd's file. Exits with 1 if the action is denied.\n\nExamples:\n  runi cluster auth can-i run finance\n  runi cluster auth can-i read:audit finance"
-)]
+#[command(after_help = "\
+RBAC roles are defined under `[roles]` in the herd's file. Exits with 1 if the action is denied.
+
+Examples:
+  runi cluster auth can-i run finance
+  runi cluster auth can-i read:audit finance")]
 pub(crate) struct CanIArgs {
     /// read, run, approve or secrets, or a verb with a kind, such as read:logs
     #[arg(value_name = "ACTION")]
@@ -83,9 +93,13 @@ pub(crate) struct CanIArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Give the file to the account's owner, who selects it with `RUNI_CLUSTER=FILE`. It also contains an artifact signing key.\n\nExamples:\n  runi cluster auth add ada --out ada.json\n  runi cluster auth add ci --group deployers --days 30 --out ci.json"
-)]
+#[command(after_help = "\
+Give the file to the account's owner, who selects it with `RUNI_CLUSTER=FILE`. It also contains \
+an artifact signing key.
+
+Examples:
+  runi cluster auth add ada --out ada.json
+  runi cluster auth add ci --group deployers --days 30 --out ci.json")]
 pub(crate) struct AddArgs {
     #[arg(value_name = "NAME")]
     pub name: String,
@@ -104,9 +118,11 @@ pub(crate) struct AddArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "An account from an identity provider stays blocked until you pass `--forget`.\n\nExamples:\n  runi cluster auth remove ada"
-)]
+#[command(after_help = "\
+An account from an identity provider stays blocked until you pass `--forget`.
+
+Examples:
+  runi cluster auth remove ada")]
 pub(crate) struct RemoveArgs {
     #[arg(value_name = "NAME")]
     pub name: String,

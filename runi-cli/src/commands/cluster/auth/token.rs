@@ -13,9 +13,13 @@ use runi_sbom::SigningKey;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The token never exceeds your account's current permissions and has no administrator rights. It expires no later than your own token, which lasts one hour after `runi login`.\n\nExamples:\n  runi cluster auth token\n  runi cluster auth token --herd finance --can run --for 30m --out script.json"
-)]
+#[command(after_help = "\
+The token never exceeds your account's current permissions and has no administrator rights. It \
+expires no later than your own token, which lasts one hour after `runi login`.
+
+Examples:
+  runi cluster auth token
+  runi cluster auth token --herd finance --can run --for 30m --out script.json")]
 pub(crate) struct TokenArgs {
     /// Restrict the token to a herd (repeatable; default: all)
     #[arg(long = "herd", value_name = "HERD")]
@@ -32,9 +36,9 @@ pub(crate) struct TokenArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  runi cluster auth revoke 6f1c0e52-8a3d-4b7e-9c21-5d0a7e4b9f13"
-)]
+#[command(after_help = "\
+Examples:
+  runi cluster auth revoke 6f1c0e52-8a3d-4b7e-9c21-5d0a7e4b9f13")]
 pub(crate) struct RevokeArgs {
     /// Token ID, as listed by `runi cluster auth tokens`
     #[arg(value_name = "ID")]

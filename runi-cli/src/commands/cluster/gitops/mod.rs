@@ -23,9 +23,10 @@ pub(crate) enum GitopsCommand {
     /// Track a Git branch and deploy each new commit
     Add(AddArgs),
     /// Show the sync status of tracked branches
-    #[command(
-        after_help = "Examples:\n  runi cluster gitops list\n  runi cluster gitops list --format json"
-    )]
+    #[command(after_help = "\
+Examples:
+  runi cluster gitops list
+  runi cluster gitops list --format json")]
     List {
         /// Output format
         #[arg(long, value_enum, default_value_t = DataFormat::Human, value_name = "FORMAT")]
@@ -48,9 +49,13 @@ pub(crate) struct WorkspaceArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The cluster builds and tests each commit in isolation. A commit that fails changes nothing.\n\nExamples:\n  runi cluster gitops add https://github.com/acme/orders.git\n  runi cluster gitops add https://github.com/acme/all.git --branch release --subdirectory orders --env prod\n  runi cluster gitops add https://github.com/acme/orders.git --as deployer --secret finance/git"
-)]
+#[command(after_help = "\
+The cluster builds and tests each commit in isolation. A commit that fails changes nothing.
+
+Examples:
+  runi cluster gitops add https://github.com/acme/orders.git
+  runi cluster gitops add https://github.com/acme/all.git --branch release --subdirectory orders --env prod
+  runi cluster gitops add https://github.com/acme/orders.git --as deployer --secret finance/git")]
 pub(crate) struct AddArgs {
     /// HTTPS URL of the repository
     #[arg(value_name = "URL")]
@@ -75,9 +80,13 @@ pub(crate) struct AddArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(
-    after_help = "The exit code is 0 if the newest commit is applied, 1 if it is not, and 4 if the cluster cannot read the branch.\n\nExamples:\n  runi cluster gitops sync\n  runi cluster gitops sync --env prod --remove 3f2a91c0ffee"
-)]
+#[command(after_help = "\
+The exit code is 0 if the newest commit is applied, 1 if it is not, and 4 if the cluster cannot \
+read the branch.
+
+Examples:
+  runi cluster gitops sync
+  runi cluster gitops sync --env prod --remove 3f2a91c0ffee")]
 pub(crate) struct SyncArgs {
     /// Apply this commit even though the branch was force-pushed
     #[arg(long, value_name = "COMMIT")]
