@@ -141,6 +141,7 @@ fn the_notices_have_crates_and_the_c_libraries_in_them() {
     let Ok(done) = Command::new("python3")
         .arg(packaging("notices.py"))
         .args(["--offline", "--target=x86_64-unknown-linux-gnu"])
+        .args(cfg!(feature = "kafka").then_some("--features=runi-cli/kafka"))
         .output()
     else {
         return skip("python3 is not installed");
@@ -154,6 +155,7 @@ fn the_notices_have_crates_and_the_c_libraries_in_them() {
     for part in [
         "https://crates.io/crates/arrow/",
         "This product includes software developed at",
+        #[cfg(feature = "kafka")]
         ": librdkafka/LICENSE",
         ": zstd/LICENSE",
     ] {
