@@ -43,6 +43,7 @@ mod script;
 mod translate;
 
 pub use dialect::{Dialect, DuckDb, Postgres};
+pub use runi_sql::resolved::Unsupported;
 pub use rust::{GeneratedCrate, rust};
 
 use runi_model::contract::OnFail;
@@ -53,30 +54,7 @@ use runi_model::ir::{Condition, NodeId, Origin, Pipeline, RowsNode, SourceNode};
 use runi_model::schema::{Column, Schema};
 use runi_model::sql::Bindings;
 use runi_model::types::DataType;
-use std::borrow::Cow;
 use std::fmt;
-
-/// A construct that the target cannot express. It displays as a noun phrase, such as
-/// "the function `md5`".
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{construct}")]
-pub struct Unsupported {
-    construct: Cow<'static, str>,
-}
-
-impl Unsupported {
-    fn new(construct: impl Into<Cow<'static, str>>) -> Self {
-        Self {
-            construct: construct.into(),
-        }
-    }
-}
-
-impl From<String> for Unsupported {
-    fn from(construct: String) -> Self {
-        Self::new(construct)
-    }
-}
 
 type EmitResult<T> = Result<T, Unsupported>;
 

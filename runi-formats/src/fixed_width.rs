@@ -99,7 +99,7 @@ impl Columns {
         line: &[u8],
         base: usize,
         mut each: impl FnMut(usize, Cell),
-    ) -> Result<(), String> {
+    ) -> Result<(), Refusal> {
         let starts: Option<Vec<usize>> = (!line.is_ascii()).then(|| {
             line.iter()
                 .enumerate()
@@ -125,9 +125,9 @@ impl Columns {
             );
             // Editors remove the spaces at the end of a line. But a value that is aligned to the right has lost characters.
             if length < column.end as usize && indent > 0 && !text.is_empty() {
-                return Err(format!(
+                return Err(Refusal::Malformed(format!(
                     "has {length} characters, and ends in the middle of a cell"
-                ));
+                )));
             }
             let start = base + offset(column.start) + indent;
             let is_null = self.format.nulls.iter().any(|null| null.as_bytes() == text);
@@ -153,7 +153,10 @@ impl Columns {
                     .trim_ascii()
                     .is_empty() =>
             {
-                Err(format!("has {length} characters, expected {}", last.end))
+                Err(Refusal::Malformed(format!(
+                    "has {length} characters, expected {}",
+                    last.end
+                )))
             }
             _ => Ok(()),
         }
@@ -170,19 +173,17 @@ impl TextFormat for Arc<Columns> {
     ) -> Result<(), Refusal> {
         let base = cells.len();
         cells.resize(base + self.width, Cell::NULL);
-        Ok(
-            self.cells(span.slice(data), span.start as usize, |column, cell| {
-                if let Some(slot) = self
-                    .targets
-                    .get(column)
-                    .copied()
-                    .flatten()
-                    .and_then(|field| cells.get_mut(base + field))
-                {
-                    *slot = cell;
-                }
-            })?,
-        )
+        self.cells(span.slice(data), span.start as usize, |column, cell| {
+            if let Some(slot) = self
+                .targets
+                .get(column)
+                .copied()
+                .flatten()
+                .and_then(|field| cells.get_mut(base + field))
+            {
+                *slot = cell;
+            }
+        })
     }
 
     fn raw(&self, record: &[u8]) -> Vec<RawCell> {

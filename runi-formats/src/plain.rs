@@ -12,6 +12,29 @@ use runi_io::json::Scanner;
 use runi_io::types::{from_arrow, to_arrow};
 use runi_io::{StorageError, canonical};
 
+/// Why a text is not a list of JSON objects. The message follows the name of the input.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum JsonRecordError {
+    #[error("is larger than 256 MiB")]
+    TooLarge,
+    #[error("has `{key}` twice")]
+    DuplicateKey { key: String },
+    #[error("{0}")]
+    Syntax(String),
+    /// `index` counts from 0.
+    #[error("object {}: {error}", .index + 1)]
+    InObject {
+        index: usize,
+        error: Box<JsonRecordError>,
+    },
+}
+
+impl JsonRecordError {
+    fn syntax(error: impl std::fmt::Display) -> Self {
+        Self::Syntax(error.to_string())
+    }
+}
+
 /// Longer floats are written with an exponent, because they consist mostly of zeros.
 const MAX_DIGITS: usize = 25;
 
@@ -108,7 +131,7 @@ pub type JsonRecord = Vec<(String, Option<String>)>;
 ///
 /// # Errors
 /// When the text or one of its objects is invalid.
-pub fn json_records(text: &str) -> Result<Vec<JsonRecord>, String> {
+pub fn json_records(text: &str) -> Result<Vec<JsonRecord>, JsonRecordError> {
     json_records_with(text, &[])
 }
 
@@ -116,15 +139,20 @@ pub fn json_records(text: &str) -> Result<Vec<JsonRecord>, String> {
 ///
 /// # Errors
 /// When the text or one of its objects is invalid.
-pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, String> {
+pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, JsonRecordError> {
     if text.len() > MAX_BYTES {
-        return Err("is larger than 256 MiB".to_owned());
+        return Err(JsonRecordError::TooLarge);
     }
-    let numbered = |number: usize, result: Result<JsonRecord, String>| {
-        result.map_err(|message| format!("object {}: {message}", number + 1))
+    let numbered = |index: usize, result: Result<JsonRecord, JsonRecordError>| {
+        result.map_err(|error| JsonRecordError::InObject {
+            index,
+            error: Box::new(error),
+        })
     };
     if text.trim_start().starts_with('[') {
-        let whole = Scanner::new(text.as_bytes(), 0, text.len()).whole()?;
+        let whole = Scanner::new(text.as_bytes(), 0, text.len())
+            .whole()
+            .map_err(JsonRecordError::syntax)?;
         let start = whole.start() as usize;
         let mut objects = Vec::new();
         let mut inner = Scanner::new(
@@ -132,10 +160,14 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, S
             start,
             start + whole.bytes(text.as_bytes()).len(),
         );
-        inner.array(
-            |item| objects.push(String::from_utf8_lossy(item.bytes(text.as_bytes())).into_owned()),
-            0,
-        )?;
+        inner
+            .array(
+                |item| {
+                    objects.push(String::from_utf8_lossy(item.bytes(text.as_bytes())).into_owned())
+                },
+                0,
+            )
+            .map_err(JsonRecordError::syntax)?;
         return objects
             .iter()
             .enumerate()
@@ -149,7 +181,7 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, S
         .collect()
 }
 
-fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, String> {
+fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, JsonRecordError> {
     let bytes = text.as_bytes();
     let mut entries: JsonRecord = Vec::new();
     let mut duplicate = None;
@@ -167,9 +199,11 @@ fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, String> {
         };
         entries.push((key, text));
     };
-    Scanner::new(bytes, 0, bytes.len()).record(&mut put)?;
+    Scanner::new(bytes, 0, bytes.len())
+        .record(&mut put)
+        .map_err(JsonRecordError::syntax)?;
     match duplicate {
-        Some(key) => Err(format!("has `{key}` twice")),
+        Some(key) => Err(JsonRecordError::DuplicateKey { key }),
         None => Ok(entries),
     }
 }

@@ -1,15 +1,39 @@
-//! Checks and runs SQL with DataFusion.
+//! Type-checks, analyzes and executes SQL with [DataFusion](https://datafusion.apache.org/).
 //!
-//! ```text
-//! parser      Parses SQL, binds its parameters, and writes it in the form that DataFusion reads correctly.
-//! check       Type checks, with errors at their exact place.
-//! analysis    What is known about expressions and plans: nulls, failures, lineage, and normal forms.
-//! rewrite     Changes logical plans that DataFusion would reject, or answer wrongly.
-//! functions   Scalar functions, their memory limits, and the list of all functions.
-//! aggregates  Aggregates and moving windows without wrong results.
-//! execution   Runs expressions and `select`s: sessions, physical operators, and their memory.
-//! resolved    SQL as plain trees with types, for translators.
+//! The compiler uses [`DataFusionEngine`] through the [`SqlEngine`](runi_model::sql::SqlEngine)
+//! trait, so it does not depend on DataFusion itself. At run time, [`CompiledExpr`] evaluates an
+//! expression on a batch, and [`QuerySession`] executes a `select`.
+//!
+//! # Example
+//!
 //! ```
+//! use runi_model::schema::{Column, Schema};
+//! use runi_model::sql::SqlEngine;
+//! use runi_model::types::DataType;
+//! use runi_sql::DataFusionEngine;
+//!
+//! let quantity = Column { name: "quantity".to_owned(), ty: DataType::Int64, nullable: false };
+//! let input = Schema { columns: vec![quantity] };
+//! let engine = DataFusionEngine::shared();
+//!
+//! let condition = engine.expr("quantity > 0", &input, &Vec::new()).unwrap();
+//! assert_eq!(condition.ty, DataType::Boolean);
+//! assert!(engine.expr("price > 0", &input, &Vec::new()).is_err());
+//! ```
+//!
+//! # Modules
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `parser` | Parses SQL, binds parameters, and normalizes syntax that DataFusion misreads |
+//! | `check` | Checks types and reports errors with their spans |
+//! | `analysis` | Derives nullability, fallibility, lineage and canonical forms |
+//! | `rewrite` | Corrects logical plans that DataFusion would reject or evaluate incorrectly |
+//! | `functions` | Scalar functions, their memory limits, and the function registry |
+//! | `aggregates` | Corrected aggregate and window functions |
+//! | `execution` | Sessions, physical operators, memory pools and spilling |
+//! | [`plugin`] | Functions that plugins provide |
+//! | [`resolved`] | Typed trees without DataFusion's types, for translators |
 
 mod aggregates;
 mod analysis;

@@ -245,24 +245,19 @@ impl TestTable {
             .map(|field| field.name().as_str())
             .collect();
 
-        let records = plain::json_records_with(text, &json).map_err(|message| {
+        let records = plain::json_records_with(text, &json).map_err(|error| {
             // The reader counts objects, but people look for a line.
-            let object = message
-                .strip_prefix("object ")
-                .and_then(|rest| rest.split_once(": "));
-            match object.and_then(|(number, rest)| {
-                Some((
-                    lines.get(number.parse::<usize>().ok()?.checked_sub(1)?)?,
-                    rest,
-                ))
-            }) {
-                Some((line, rest)) => content(*line, format!("the row {rest}")),
-                None => TableError::Content {
-                    line: serde_json::from_str::<serde::de::IgnoredAny>(text)
-                        .err()
-                        .map(|error| error.line()),
-                    message: format!("the file {message}"),
-                },
+            if let plain::JsonRecordError::InObject { index, error } = &error
+                && let Some(line) = lines.get(*index)
+            {
+                return content(*line, format!("the row {error}"));
+            }
+
+            TableError::Content {
+                line: serde_json::from_str::<serde::de::IgnoredAny>(text)
+                    .err()
+                    .map(|error| error.line()),
+                message: format!("the file {error}"),
             }
         })?;
 

@@ -51,8 +51,8 @@ pub(crate) fn open(
     if address(target).is_none() {
         check_links(target, &mut staging)?;
     }
-    let fields =
-        columns::delta_fields(&spec.schema).map_err(|why| StorageError::sink(spec.name, why))?;
+    let fields = columns::delta_fields(&spec.schema)
+        .map_err(|why| StorageError::sink(spec.name, why.to_string()))?;
     let table = Table::open(spec, target, &fields)?;
     let keys = NewKeys::new(spec, &fields, staging.directory())?;
 

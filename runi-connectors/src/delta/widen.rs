@@ -35,7 +35,8 @@ impl Table {
         contract: &Contract,
     ) -> Result<Widened, CommitError> {
         let refused = CommitError::Refused;
-        let fields = columns::delta_fields(&contract_schema(contract)).map_err(refused)?;
+        let fields = columns::delta_fields(&contract_schema(contract))
+            .map_err(|error| refused(error.to_string()))?;
         let wanted: StructType = schema_of(&fields, &[])
             .as_ref()
             .try_into_kernel()

@@ -314,7 +314,7 @@ impl<'a> Builder<'a> {
 }
 
 /// An error here is a bug, because the scanner has already accepted these bytes.
-fn scanned(result: Result<(), String>) -> Result<(), StorageError> {
+fn scanned(result: Result<(), impl std::fmt::Display>) -> Result<(), StorageError> {
     result.map_err(StorageError::engine("cannot build a nested column"))
 }
 

@@ -10,6 +10,7 @@ use runi_io::source::{
     DataFile, Drift, Names, OpenSource, ReadOptions, SourceSpec, contract_schema,
 };
 use runi_model::ir::Csv;
+use std::fmt::Display;
 
 /// Reads the header of each file and matches the columns by name.
 ///
@@ -43,21 +44,8 @@ pub(crate) fn open(
         let bad = |message: String| spec.bad_input(&file.name, message);
         let head = head(spec, &file, framing, 1)?;
         let first = head.records.first().map(|span| span.slice(&head.data));
-        if *header && first.is_some_and(|record| record.starts_with(b"{\"")) {
-            return Err(bad("contains JSON; read it with `type=json`".to_owned()));
-        }
-        if *header && first.is_some_and(|record| memchr(0, record).is_some()) {
-            return Err(bad("has a zero byte in its header, so it is not a text file; check which format it has".to_owned()));
-        }
-        if let (Some(reason), true) = (head.broken, *header) {
-            return Err(bad(format!("has a header that {reason}")));
-        }
-        if *header
-            && first.is_some_and(|record| {
-                memchr(b'\r', record).is_some() && memchr(*quote, record).is_none()
-            })
-        {
-            return Err(bad("has a carriage return in its header; if its lines end so, convert them with `tr '\\r' '\\n'`".to_owned()));
+        if *header {
+            check_header(first, head.broken, *quote, bad)?;
         }
         let format = CsvFormat::new(*delimiter, *quote, nulls);
         let cells = first.map(|record| format.texts(record));
@@ -80,22 +68,7 @@ pub(crate) fn open(
             (Some(_), false) if spec.contract.is_some() => in_file(),
             (Some(cells), false) => (1..=cells.len()).map(|i| format!("column_{i}")).collect(),
         };
-        if let Some(duplicate) = columns
-            .iter()
-            .map(String::as_str)
-            .collect::<Names>()
-            .duplicate()
-        {
-            // If the header is missing, this may be a value instead of a name.
-            let shown = spec.contract.is_none_or(|contract| {
-                contract.field(duplicate).is_some() || contract.sensitive_fields().is_empty()
-            });
-            return Err(bad(if shown {
-                format!("has the column `{duplicate}` twice")
-            } else {
-                "has a duplicate column name".to_owned()
-            }));
-        }
+        check_unique_columns(spec, &file, &columns)?;
         let in_path = path_columns::values(spec, &file, |name| {
             columns.iter().any(|column| column == name)
         });
@@ -146,4 +119,58 @@ pub(crate) fn open(
         .map_or_else(|| text_schema(&names), contract_schema);
     Ok(TextReader::new(spec.name, schema, opened, framing, options)
         .into_source(drift::check(spec, drifts)?))
+}
+
+/// Rejects a first record that cannot be a header. `broken` says why it is malformed.
+fn check_header(
+    first: Option<&[u8]>,
+    broken: Option<impl Display>,
+    quote: u8,
+    bad: impl Fn(String) -> StorageError,
+) -> Result<(), StorageError> {
+    if first.is_some_and(|record| record.starts_with(b"{\"")) {
+        return Err(bad("contains JSON; read it with `type=json`".to_owned()));
+    }
+    if first.is_some_and(|record| memchr(0, record).is_some()) {
+        return Err(bad(
+            "has a zero byte in its header, so it is not a text file; check which format it has"
+                .to_owned(),
+        ));
+    }
+    if let Some(reason) = broken {
+        return Err(bad(format!("has a header that {reason}")));
+    }
+    if first
+        .is_some_and(|record| memchr(b'\r', record).is_some() && memchr(quote, record).is_none())
+    {
+        return Err(bad("has a carriage return in its header; if its lines end so, convert them with `tr '\\r' '\\n'`".to_owned()));
+    }
+    Ok(())
+}
+
+fn check_unique_columns(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    columns: &[String],
+) -> Result<(), StorageError> {
+    if let Some(duplicate) = columns
+        .iter()
+        .map(String::as_str)
+        .collect::<Names>()
+        .duplicate()
+    {
+        // If the header is missing, this may be a value instead of a name.
+        let shown = spec.contract.is_none_or(|contract| {
+            contract.field(duplicate).is_some() || contract.sensitive_fields().is_empty()
+        });
+        return Err(spec.bad_input(
+            &file.name,
+            if shown {
+                format!("has the column `{duplicate}` twice")
+            } else {
+                "has a duplicate column name".to_owned()
+            },
+        ));
+    }
+    Ok(())
 }

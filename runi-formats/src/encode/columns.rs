@@ -8,8 +8,25 @@ use runi_io::json;
 use runi_model::ir::Format;
 use std::sync::Arc;
 
+/// A column that Delta tables cannot store.
+#[derive(Debug, thiserror::Error)]
+#[error("column `{column}`: {reason}")]
+pub struct DeltaColumnError {
+    column: String,
+    reason: DeltaTypeError,
+}
+
+/// A type that Delta tables cannot store.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum DeltaTypeError {
+    #[error("Delta tables do not support nanoseconds; use microseconds")]
+    Nanoseconds,
+    #[error("Delta tables have no type for a time of day")]
+    TimeOfDay,
+}
+
 /// Returns the replacement of a type. `None` keeps the type.
-type MapType = fn(&DataType) -> Result<Option<DataType>, String>;
+type MapType = fn(&DataType) -> Result<Option<DataType>, DeltaTypeError>;
 
 /// For CSV and JSON.
 pub fn plain_fields(schema: &SchemaRef) -> Vec<FieldRef> {
@@ -51,34 +68,32 @@ pub(crate) fn substitute(format: &Format, ty: &DataType) -> Option<DataType> {
     }
 }
 
-pub fn delta_fields(schema: &SchemaRef) -> Result<Vec<FieldRef>, String> {
+pub fn delta_fields(schema: &SchemaRef) -> Result<Vec<FieldRef>, DeltaColumnError> {
     schema
         .fields()
         .iter()
         .map(|field| {
-            map_field(field, delta_type)
-                .map_err(|message| format!("column `{}`: {message}", field.name()))
+            map_field(field, delta_type).map_err(|reason| DeltaColumnError {
+                column: field.name().clone(),
+                reason,
+            })
         })
         .collect()
 }
 
 /// Delta has no unsigned integers and no times of day, and all of its timestamps are in microseconds.
-fn delta_type(ty: &DataType) -> Result<Option<DataType>, String> {
+fn delta_type(ty: &DataType) -> Result<Option<DataType>, DeltaTypeError> {
     match ty {
         DataType::UInt8 => Ok(Some(DataType::Int16)),
         DataType::UInt16 => Ok(Some(DataType::Int32)),
         DataType::UInt32 => Ok(Some(DataType::Int64)),
         DataType::UInt64 => Ok(Some(DataType::Decimal128(20, 0))),
-        DataType::Timestamp(TimeUnit::Nanosecond, _) => {
-            Err("Delta tables do not support nanoseconds; use microseconds".to_owned())
-        }
+        DataType::Timestamp(TimeUnit::Nanosecond, _) => Err(DeltaTypeError::Nanoseconds),
         DataType::Timestamp(_, zone) => Ok(Some(DataType::Timestamp(
             TimeUnit::Microsecond,
             zone.as_ref().map(|_| "UTC".into()),
         ))),
-        DataType::Time32(_) | DataType::Time64(_) => {
-            Err("Delta tables have no type for a time of day".to_owned())
-        }
+        DataType::Time32(_) | DataType::Time64(_) => Err(DeltaTypeError::TimeOfDay),
         DataType::Date64 => Ok(Some(DataType::Date32)),
         DataType::LargeUtf8 => Ok(Some(DataType::Utf8)),
         ty if json::is_json(ty) => Ok(Some(DataType::Utf8)),
@@ -132,7 +147,7 @@ fn map_fields(schema: &SchemaRef, map: MapType) -> Vec<FieldRef> {
 }
 
 /// Replaces all types in a field, and removes its metadata, which describes internal types.
-fn map_field(field: &FieldRef, map: MapType) -> Result<FieldRef, String> {
+fn map_field(field: &FieldRef, map: MapType) -> Result<FieldRef, DeltaTypeError> {
     Ok(Arc::new(Field::new(
         field.name(),
         map_type(field.data_type(), map)?,
@@ -140,7 +155,7 @@ fn map_field(field: &FieldRef, map: MapType) -> Result<FieldRef, String> {
     )))
 }
 
-fn map_type(ty: &DataType, map: MapType) -> Result<DataType, String> {
+fn map_type(ty: &DataType, map: MapType) -> Result<DataType, DeltaTypeError> {
     Ok(match ty {
         DataType::List(item) | DataType::ListView(item) => DataType::List(map_field(item, map)?),
         DataType::LargeList(item) | DataType::LargeListView(item) => {

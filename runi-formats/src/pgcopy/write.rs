@@ -11,6 +11,17 @@ use arrow::json::writer::{EncoderOptions, NullableEncoder, make_encoder};
 use memchr::memchr;
 use std::io::Write as _;
 
+/// A value that PostgreSQL cannot store.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum CopyValueError {
+    #[error(
+        "a text has a zero byte, which PostgreSQL cannot store; remove it in a step, or quarantine such rows with a rule"
+    )]
+    ZeroByte,
+    #[error("PostgreSQL has no time that early")]
+    TooEarly,
+}
+
 /// The size at which the buffer is written to the output.
 const CHUNK: usize = 256 * 1024;
 
@@ -159,7 +170,7 @@ impl<'a> Values<'a> {
     }
 
     /// Adds the length and the bytes of a value, which must not be null.
-    fn write(&mut self, row: usize, to: &mut Vec<u8>) -> Result<(), &'static str> {
+    fn write(&mut self, row: usize, to: &mut Vec<u8>) -> Result<(), CopyValueError> {
         match self {
             Self::Boolean(values) => sized(to, [u8::from(values.value(row))]),
             Self::Int16(values) => sized(to, values.value(row).to_be_bytes()),
@@ -173,9 +184,7 @@ impl<'a> Values<'a> {
             Self::Text(values) => {
                 let text = values.value(row).as_bytes();
                 if memchr(0, text).is_some() {
-                    return Err(
-                        "a text has a zero byte, which PostgreSQL cannot store; remove it in a step, or quarantine such rows with a rule",
-                    );
+                    return Err(CopyValueError::ZeroByte);
                 }
                 bytes(to, text);
             }
@@ -188,7 +197,7 @@ impl<'a> Values<'a> {
                         .value(row)
                         .checked_sub(EPOCH)
                         .filter(|days| *days > i32::MIN)
-                        .ok_or(TOO_EARLY)?
+                        .ok_or(CopyValueError::TooEarly)?
                         .to_be_bytes(),
                 );
             }
@@ -197,7 +206,7 @@ impl<'a> Values<'a> {
                     .value(row)
                     .checked_sub(i64::from(EPOCH) * DAY)
                     .filter(|micros| *micros > i64::MIN);
-                sized(to, micros.ok_or(TOO_EARLY)?.to_be_bytes());
+                sized(to, micros.ok_or(CopyValueError::TooEarly)?.to_be_bytes());
             }
             Self::Json(values) => {
                 let start = to.len();
@@ -214,8 +223,6 @@ impl<'a> Values<'a> {
         Ok(())
     }
 }
-
-const TOO_EARLY: &str = "PostgreSQL has no time that early";
 
 #[inline]
 fn sized<const N: usize>(to: &mut Vec<u8>, value: [u8; N]) {

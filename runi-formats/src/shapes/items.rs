@@ -3,6 +3,42 @@
 //! Only the arrays and objects on the way to the root are parsed. In all other values, brackets and quotes are only counted: the reader of
 //! JSON lines checks each record later, in parallel.
 
+/// Why a document cannot be split into records. The message follows the name of the file.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum JsonDocumentError {
+    #[error("is not valid JSON in line {line}, at byte {offset}: {why}")]
+    Syntax {
+        line: u64,
+        offset: u64,
+        why: JsonTokenError,
+    },
+    #[error("has nothing at `{root}`; correct `root=`, which `runi contract gen` finds for a file")]
+    MissingRoot { root: String },
+    #[error("is truncated: it ends in the middle of its JSON; get the whole file again")]
+    Truncated,
+}
+
+/// Why a byte cannot continue a JSON document.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum JsonTokenError {
+    #[error("expected a value")]
+    ExpectedValue,
+    #[error("expected a key in quotes")]
+    ExpectedKey,
+    #[error("expected `:`")]
+    ExpectedColon,
+    #[error("expected `,` or `]`")]
+    ExpectedArrayEnd,
+    #[error("expected `,` or `}}`")]
+    ExpectedObjectEnd,
+    #[error("expected an array or an object")]
+    ExpectedContainer,
+    #[error("it is nested too deeply")]
+    TooDeep,
+    #[error("a text has no closing quote")]
+    UnclosedString,
+}
+
 /// The deepest nesting on the way to the root.
 const MAX_DEPTH: usize = 128;
 
@@ -84,7 +120,7 @@ impl Items {
         text: &[u8],
         is_last: bool,
         out: &mut Vec<u8>,
-    ) -> Result<(), String> {
+    ) -> Result<(), JsonDocumentError> {
         let text = text
             .strip_prefix(b"\xEF\xBB\xBF")
             .filter(|_| self.offset == 0)
@@ -92,11 +128,11 @@ impl Items {
         for byte in text {
             self.offset += 1;
             if let Err(why) = self.step(*byte, out) {
-                return Err(format!(
-                    "is not valid JSON in line {}, at byte {}: {why}",
-                    self.lines + 1,
-                    self.offset
-                ));
+                return Err(JsonDocumentError::Syntax {
+                    line: self.lines + 1,
+                    offset: self.offset,
+                    why,
+                });
             }
             self.lines += u64::from(*byte == b'\n');
         }
@@ -105,18 +141,14 @@ impl Items {
             State::Value { .. } if self.open.is_empty() && (self.has_root || !self.has_values) => {
                 Ok(())
             }
-            State::Value { .. } if self.open.is_empty() => Err(format!(
-                "has nothing at `{}`; correct `root=`, which `runi contract gen` finds for a file",
-                self.root.join(".")
-            )),
-            _ => Err(
-                "is truncated: it ends in the middle of its JSON; get the whole file again"
-                    .to_owned(),
-            ),
+            State::Value { .. } if self.open.is_empty() => Err(JsonDocumentError::MissingRoot {
+                root: self.root.join("."),
+            }),
+            _ => Err(JsonDocumentError::Truncated),
         }
     }
 
-    fn step(&mut self, byte: u8, out: &mut Vec<u8>) -> Result<(), &'static str> {
+    fn step(&mut self, byte: u8, out: &mut Vec<u8>) -> Result<(), JsonTokenError> {
         let is_array = self.open.last().is_some_and(|open| open.is_array);
         self.state = match (self.state, byte) {
             (State::Inside(inside), _) => return self.inside(inside, byte, out),
@@ -140,13 +172,15 @@ impl Items {
                 b']',
             )
             | (State::BeforeKey { may_close: true }, b'}') => self.close(),
-            (State::Value { .. }, b',' | b':' | b']' | b'}') => return Err("expected a value"),
+            (State::Value { .. }, b',' | b':' | b']' | b'}') => {
+                return Err(JsonTokenError::ExpectedValue);
+            }
             (State::Value { level, .. }, _) => return self.begin(level, byte, out),
             (State::BeforeKey { .. }, b'"') => {
                 self.key = vec![byte];
                 State::Key { is_escaped: false }
             }
-            (State::BeforeKey { .. }, _) => return Err("expected a key in quotes"),
+            (State::BeforeKey { .. }, _) => return Err(JsonTokenError::ExpectedKey),
             (State::Colon, b':') => {
                 let key = serde_json::from_slice::<String>(&self.key).ok();
                 let level = self
@@ -159,7 +193,7 @@ impl Items {
                     may_close: false,
                 }
             }
-            (State::Colon, _) => return Err("expected `:`"),
+            (State::Colon, _) => return Err(JsonTokenError::ExpectedColon),
             (State::AfterValue, b',') if is_array => State::Value {
                 level: self.open.last().map(|open| open.level),
                 may_close: false,
@@ -168,9 +202,9 @@ impl Items {
             (State::AfterValue, _) if byte == if is_array { b']' } else { b'}' } => self.close(),
             (State::AfterValue, _) => {
                 return Err(if is_array {
-                    "expected `,` or `]`"
+                    JsonTokenError::ExpectedArrayEnd
                 } else {
-                    "expected `,` or `}`"
+                    JsonTokenError::ExpectedObjectEnd
                 });
             }
         };
@@ -196,9 +230,9 @@ impl Items {
         level: Option<usize>,
         byte: u8,
         out: &mut Vec<u8>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), JsonTokenError> {
         if self.open.is_empty() && !matches!(byte, b'[' | b'{') {
-            return Err("expected an array or an object");
+            return Err(JsonTokenError::ExpectedContainer);
         }
         let is_root = level == Some(self.root.len());
         let is_item = is_root && self.open.last().is_some_and(|open| open.is_array);
@@ -207,7 +241,7 @@ impl Items {
         self.has_values |= byte != b'[';
         match (level, byte) {
             (Some(_), b'[' | b'{') if self.open.len() >= MAX_DEPTH => {
-                return Err("it is nested too deeply");
+                return Err(JsonTokenError::TooDeep);
             }
             (Some(level), b'[') if !is_item => {
                 self.open.push(Open {
@@ -246,7 +280,7 @@ impl Items {
         mut inside: Inside,
         byte: u8,
         out: &mut Vec<u8>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), JsonTokenError> {
         let is_space = !inside.in_text && matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
         // Only the next byte shows the end of a number or a word.
         if !inside.in_text && inside.depth == 0 && (is_space || matches!(byte, b',' | b']' | b'}'))
@@ -256,7 +290,7 @@ impl Items {
             return self.step(byte, out);
         }
         match (inside.in_text, byte) {
-            (true, b'\n') => return Err("a text has no closing quote"),
+            (true, b'\n') => return Err(JsonTokenError::UnclosedString),
             (true, _) if inside.is_escaped => inside.is_escaped = false,
             (true, b'\\') => inside.is_escaped = true,
             (_, b'"') => inside.in_text = !inside.in_text,

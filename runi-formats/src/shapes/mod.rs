@@ -153,11 +153,11 @@ impl Conversion {
             None => self.ready.extend_from_slice(text),
             Some(items) => items
                 .convert(text, is_last, &mut self.ready)
-                .map_err(|message| StorageError::BadShape {
+                .map_err(|error| StorageError::BadShape {
                     code: BAD_DOCUMENT.id,
                     source_name: self.source.to_string(),
                     file: self.file.to_string(),
-                    message,
+                    message: error.to_string(),
                 })?,
         }
         Ok(is_last)

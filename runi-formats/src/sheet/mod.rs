@@ -160,39 +160,9 @@ pub(crate) fn open(
             },
         )?;
         let names: Vec<String> = columns.iter().map(|(_, name)| name.clone()).collect();
-        let is_read = |name: &&str| {
-            spec.contract
-                .is_none_or(|contract| contract.field(name).is_some())
-        };
-        if let Some(name) = names
-            .iter()
-            .map(String::as_str)
-            .filter(is_read)
-            .collect::<Names>()
-            .duplicate()
-        {
-            return Err(spec.bad_input(
-                &file.name,
-                format!(
-                    "has the column `{name}` twice; if the header has two rows, write `header=2`"
-                ),
-            ));
-        }
+        check_unique_columns(spec, &file, &names)?;
         let schema = schema.get_or_insert_with(|| text_schema(&names));
-        let matched = match spec.contract {
-            Some(_) if names.is_empty() => ColumnMatch {
-                drift: vec![Drift::NoHeader],
-                ..ColumnMatch::default()
-            },
-            Some(contract) => ColumnMatch::by_name(contract, &names),
-            None => ColumnMatch {
-                fields: names
-                    .iter()
-                    .map(|name| schema.index_of(name).ok())
-                    .collect(),
-                ..ColumnMatch::default()
-            },
-        };
+        let matched = match_columns(spec, schema, &names);
         if spec.contract.is_some()
             && !names.is_empty()
             && matched.fields.iter().all(Option::is_none)
@@ -251,6 +221,48 @@ pub(crate) fn open(
         drift::check(spec, drifts)?,
     );
     Ok(TextReader::new(spec.name, schema, opened, Framing::Lines, options).into_source(drift))
+}
+
+/// Columns that the contract does not read may repeat.
+fn check_unique_columns(
+    spec: &SourceSpec<'_>,
+    file: &DataFile,
+    names: &[String],
+) -> Result<(), StorageError> {
+    let is_read = |name: &&str| {
+        spec.contract
+            .is_none_or(|contract| contract.field(name).is_some())
+    };
+    if let Some(name) = names
+        .iter()
+        .map(String::as_str)
+        .filter(is_read)
+        .collect::<Names>()
+        .duplicate()
+    {
+        return Err(spec.bad_input(
+            &file.name,
+            format!("has the column `{name}` twice; if the header has two rows, write `header=2`"),
+        ));
+    }
+    Ok(())
+}
+
+fn match_columns(spec: &SourceSpec<'_>, schema: &Schema, names: &[String]) -> ColumnMatch {
+    match spec.contract {
+        Some(_) if names.is_empty() => ColumnMatch {
+            drift: vec![Drift::NoHeader],
+            ..ColumnMatch::default()
+        },
+        Some(contract) => ColumnMatch::by_name(contract, names),
+        None => ColumnMatch {
+            fields: names
+                .iter()
+                .map(|name| schema.index_of(name).ok())
+                .collect(),
+            ..ColumnMatch::default()
+        },
+    }
 }
 
 /// Which cells of one workbook become lines.

@@ -1,6 +1,8 @@
-//! Converts DataFusion's plans after type coercion. Each error is a phrase that names what the trees cannot hold.
+//! Converts DataFusion's plans after type coercion.
 
-use super::{Aggregate, JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey, Window};
+use super::{
+    Aggregate, JoinKind, Relation, RelationKind, Scalar, ScalarKind, SortKey, Unsupported, Window,
+};
 use crate::check::assertion::with_count_columns;
 use crate::check::expr::plan_expr;
 use crate::check::query::coerce_types;
@@ -12,6 +14,7 @@ use crate::rewrite::small_groups::leave_out;
 use arrow::datatypes::DataType as ArrowType;
 use arrow::util::display::array_value_to_string;
 use datafusion::common::{DFSchema, NullEquality, ScalarValue};
+use datafusion::logical_expr::expr::{AggregateFunction, Case, WindowFunction};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     Distinct, Expr, ExprSchemable, FetchType, Join, JoinType, LogicalPlan, Operator, SkipType,
@@ -26,12 +29,12 @@ use runi_model::types::DataType;
 use std::fmt::Display;
 use std::sync::Arc;
 
-type Converted<T> = Result<T, String>;
+type Converted<T> = Result<T, Unsupported>;
 
 /// Resolves an expression over one row of `input`.
 ///
 /// # Errors
-/// A phrase that names the part which the tree cannot hold.
+/// When the SQL is invalid, or has a construct that the tree cannot represent.
 pub fn resolve_expr(sql: &str, input: &Schema, bindings: &Bindings) -> Converted<Scalar> {
     DataFusionEngine::shared()
         .with_text(sql, bindings, |engine, text| {
@@ -98,7 +101,7 @@ fn resolve_ast(engine: &DataFusionEngine, ast: ast::Expr, input: &Schema) -> Con
     .scalar(&expr)
 }
 
-fn invalid(errors: Vec<SqlError>) -> String {
+fn invalid(errors: Vec<SqlError>) -> Unsupported {
     failed(
         errors
             .into_iter()
@@ -108,8 +111,8 @@ fn invalid(errors: Vec<SqlError>) -> String {
     )
 }
 
-fn failed(error: impl Display) -> String {
-    format!("this SQL ({})", clean(&error.to_string()))
+fn failed(error: impl Display) -> Unsupported {
+    Unsupported::new(format!("this SQL ({})", clean(&error.to_string())))
 }
 
 fn plain_type(ty: &ArrowType) -> DataType {
@@ -178,7 +181,7 @@ impl Scope<'_> {
                 (SkipType::Literal(skip), FetchType::Literal(fetch)) => {
                     RelationKind::Limit(input(&limit.input)?, skip, fetch)
                 }
-                _ => return Err("a `limit` that is not a number".to_owned()),
+                _ => return Err(Unsupported::new("a `limit` that is not a number")),
             },
             LogicalPlan::Distinct(Distinct::All(rows)) => RelationKind::Distinct(input(rows)?),
             LogicalPlan::Union(union) => RelationKind::UnionAll(
@@ -188,10 +191,12 @@ impl Scope<'_> {
                     .map(|part| self.relation(part))
                     .collect::<Converted<_>>()?,
             ),
-            LogicalPlan::Distinct(Distinct::On(_)) => return Err("`distinct on`".to_owned()),
-            LogicalPlan::Unnest(_) => return Err("`unnest`".to_owned()),
-            LogicalPlan::Subquery(_) => return Err("`lateral`".to_owned()),
-            _ => return Err("this form of `select`".to_owned()),
+            LogicalPlan::Distinct(Distinct::On(_)) => {
+                return Err(Unsupported::new("`distinct on`"));
+            }
+            LogicalPlan::Unnest(_) => return Err(Unsupported::new("`unnest`")),
+            LogicalPlan::Subquery(_) => return Err(Unsupported::new("`lateral`")),
+            _ => return Err(Unsupported::new("this form of `select`")),
         };
         let columns = plan
             .schema()
@@ -217,7 +222,7 @@ impl Scope<'_> {
             JoinType::Full => JoinKind::Full,
             JoinType::LeftSemi => JoinKind::Semi,
             JoinType::LeftAnti if !join.null_aware => JoinKind::Anti,
-            _ => return Err("this kind of join".to_owned()),
+            _ => return Err(Unsupported::new("this kind of join")),
         };
         let equals = if join.null_equality == NullEquality::NullEqualsNull {
             Operator::IsNotDistinctFrom
@@ -254,13 +259,13 @@ impl Scope<'_> {
 
     fn scalar(&self, expr: &Expr) -> Converted<Scalar> {
         if matches!(expr, Expr::GroupingSet(_)) {
-            return Err("`rollup`, `cube` or `grouping sets`".to_owned());
+            return Err(Unsupported::new("`rollup`, `cube` or `grouping sets`"));
         }
         let arrow = expr.get_type(self.schema).map_err(failed)?;
         let (ty, can_fail) = (plain_type(&arrow), can_fail(expr, self.schema));
         let boxed = |expr: &Expr| self.scalar(expr).map(Box::new);
         let call = |name: &str, args: &[&Expr]| {
-            Ok::<_, String>(ScalarKind::Call(
+            Ok::<_, Unsupported>(ScalarKind::Call(
                 name.to_owned(),
                 self.all(args.iter().copied())?,
             ))
@@ -293,14 +298,7 @@ impl Scope<'_> {
                 depth: 0,
                 index: self.schema.index_of_column(column).map_err(failed)?,
             },
-            Expr::OuterReferenceColumn(_, column) => {
-                let mut scopes = std::iter::successors(self.outer, |scope| scope.outer).zip(1..);
-                let found = scopes.find_map(|(scope, depth)| {
-                    Some((depth, scope.schema.maybe_index_of_column(column)?))
-                });
-                let (depth, index) = found.ok_or("this column of an outer query")?;
-                ScalarKind::Column { depth, index }
-            }
+            Expr::OuterReferenceColumn(_, column) => self.outer_column(column)?,
             Expr::Literal(value, _) => literal(value)?,
             Expr::Cast(cast) => match cast.expr.as_ref() {
                 Expr::Literal(value, _) if value.cast_to(&arrow).is_ok() => {
@@ -347,22 +345,7 @@ impl Scope<'_> {
                     &[&like.expr, &like.pattern],
                 )?,
             ),
-            Expr::Case(case) => {
-                let arm = |(when, then): &(Box<Expr>, Box<Expr>)| {
-                    let when = case.expr.as_deref().map_or_else(
-                        || when.as_ref().clone(),
-                        |value| value.clone().eq(when.as_ref().clone()),
-                    );
-                    Ok((self.scalar(&when)?, self.scalar(then)?))
-                };
-                ScalarKind::Case(
-                    case.when_then_expr
-                        .iter()
-                        .map(arm)
-                        .collect::<Converted<_>>()?,
-                    case.else_expr.as_deref().map(boxed).transpose()?,
-                )
-            }
+            Expr::Case(case) => self.case(case)?,
             Expr::ScalarFunction(function) => {
                 match (function.name(), function.args.as_slice(), self.min_group) {
                     ("keeps_group", [size], Some(least)) => {
@@ -377,49 +360,13 @@ impl Scope<'_> {
                 }
             }
             Expr::AggregateFunction(function) if function.params.null_treatment.is_none() => {
-                let (name, call) = (function.func.name().to_owned(), &function.params);
-                let (args, filter) = (
-                    self.all(&call.args)?,
-                    self.all(call.filter.as_deref())?.pop(),
-                );
-                let order = self.keys(&call.order_by)?;
-                ScalarKind::Aggregate(Box::new(Aggregate {
-                    name,
-                    args,
-                    distinct: call.distinct,
-                    filter,
-                    order,
-                    over: None,
-                }))
+                self.aggregate_call(function)?
             }
             Expr::WindowFunction(function) if function.params.null_treatment.is_none() => {
-                let (name, call) = (function.fun.name().to_owned(), &function.params);
-                let (start, end) = (
-                    bound(&call.window_frame.start_bound)?,
-                    bound(&call.window_frame.end_bound)?,
-                );
-                let frame =
-                    format!("{} between {start} and {end}", call.window_frame.units).to_lowercase();
-                let over = Some(Window {
-                    partition: self.all(&call.partition_by)?,
-                    order: self.keys(&call.order_by)?,
-                    frame,
-                });
-                let (args, filter) = (
-                    self.all(&call.args)?,
-                    self.all(call.filter.as_deref())?.pop(),
-                );
-                ScalarKind::Aggregate(Box::new(Aggregate {
-                    name,
-                    args,
-                    distinct: call.distinct,
-                    filter,
-                    order: Vec::new(),
-                    over,
-                }))
+                self.window_call(function)?
             }
             Expr::AggregateFunction(_) | Expr::WindowFunction(_) => {
-                return Err("`ignore nulls` or `respect nulls`".to_owned());
+                return Err(Unsupported::new("`ignore nulls` or `respect nulls`"));
             }
             Expr::Exists(exists) => negated(
                 exists.negated,
@@ -430,14 +377,90 @@ impl Scope<'_> {
                 ScalarKind::In(boxed(&list.expr)?, inner(&list.subquery.subquery)?),
             ),
             Expr::ScalarSubquery(query) => ScalarKind::Subquery(inner(&query.subquery)?),
-            Expr::SetComparison(_) => return Err("a comparison with `any` or `all`".to_owned()),
-            other => return Err(format!("the expression `{}`", other.human_display())),
+            Expr::SetComparison(_) => {
+                return Err(Unsupported::new("a comparison with `any` or `all`"));
+            }
+            other => {
+                return Err(Unsupported::new(format!(
+                    "the expression `{}`",
+                    other.human_display()
+                )));
+            }
         };
         Ok(Scalar {
             ty,
             can_fail: can_fail && !matches!(kind, ScalarKind::Literal(_)),
             kind,
         })
+    }
+
+    fn outer_column(&self, column: &datafusion::common::Column) -> Converted<ScalarKind> {
+        let mut scopes = std::iter::successors(self.outer, |scope| scope.outer).zip(1..);
+        let found = scopes
+            .find_map(|(scope, depth)| Some((depth, scope.schema.maybe_index_of_column(column)?)));
+        let (depth, index) =
+            found.ok_or_else(|| Unsupported::new("this column of an outer query"))?;
+        Ok(ScalarKind::Column { depth, index })
+    }
+
+    fn case(&self, case: &Case) -> Converted<ScalarKind> {
+        let arm = |(when, then): &(Box<Expr>, Box<Expr>)| {
+            let when = case.expr.as_deref().map_or_else(
+                || when.as_ref().clone(),
+                |value| value.clone().eq(when.as_ref().clone()),
+            );
+            Ok((self.scalar(&when)?, self.scalar(then)?))
+        };
+        let arms = case
+            .when_then_expr
+            .iter()
+            .map(arm)
+            .collect::<Converted<_>>()?;
+        let otherwise = self.all(case.else_expr.as_deref())?.pop();
+        Ok(ScalarKind::Case(arms, otherwise.map(Box::new)))
+    }
+
+    fn aggregate_call(&self, function: &AggregateFunction) -> Converted<ScalarKind> {
+        let (name, call) = (function.func.name().to_owned(), &function.params);
+        let (args, filter) = (
+            self.all(&call.args)?,
+            self.all(call.filter.as_deref())?.pop(),
+        );
+        let order = self.keys(&call.order_by)?;
+        Ok(ScalarKind::Aggregate(Box::new(Aggregate {
+            name,
+            args,
+            distinct: call.distinct,
+            filter,
+            order,
+            over: None,
+        })))
+    }
+
+    fn window_call(&self, function: &WindowFunction) -> Converted<ScalarKind> {
+        let (name, call) = (function.fun.name().to_owned(), &function.params);
+        let (start, end) = (
+            bound(&call.window_frame.start_bound)?,
+            bound(&call.window_frame.end_bound)?,
+        );
+        let frame = format!("{} between {start} and {end}", call.window_frame.units).to_lowercase();
+        let over = Some(Window {
+            partition: self.all(&call.partition_by)?,
+            order: self.keys(&call.order_by)?,
+            frame,
+        });
+        let (args, filter) = (
+            self.all(&call.args)?,
+            self.all(call.filter.as_deref())?.pop(),
+        );
+        Ok(ScalarKind::Aggregate(Box::new(Aggregate {
+            name,
+            args,
+            distinct: call.distinct,
+            filter,
+            order: Vec::new(),
+            over,
+        })))
     }
 }
 
@@ -453,11 +476,13 @@ fn literal(value: &ScalarValue) -> Converted<ScalarKind> {
             ))
         }
         ScalarValue::TimestampNanosecond(Some(nanos), _) if nanos % 1000 != 0 => {
-            return Err("a time with nanoseconds".to_owned());
+            return Err(Unsupported::new("a time with nanoseconds"));
         }
-        _ if value.data_type().is_nested() => return Err("a constant list or struct".to_owned()),
+        _ if value.data_type().is_nested() => {
+            return Err(Unsupported::new("a constant list or struct"));
+        }
         _ if plain_type(&value.data_type()) == DataType::Interval => {
-            return Err("this interval".to_owned());
+            return Err(Unsupported::new("this interval"));
         }
         _ => Some(array_value_to_string(&value.to_array().map_err(failed)?, 0).map_err(failed)?),
     }))
@@ -479,6 +504,6 @@ fn bound(bound: &WindowFrameBound) -> Converted<String> {
         {
             Ok(format!("interval '{text}' {side}"))
         }
-        _ => Err("this frame of a window".to_owned()),
+        _ => Err(Unsupported::new("this frame of a window")),
     }
 }

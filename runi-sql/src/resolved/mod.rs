@@ -5,6 +5,23 @@ mod convert;
 pub use convert::{resolve_assertion, resolve_expr, resolve_query};
 
 use runi_model::types::DataType;
+use std::borrow::Cow;
+
+/// A construct that the trees or a translator cannot express. It displays as a noun phrase,
+/// such as "the function `md5`".
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{construct}")]
+pub struct Unsupported {
+    construct: Cow<'static, str>,
+}
+
+impl Unsupported {
+    pub fn new(construct: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            construct: construct.into(),
+        }
+    }
+}
 
 /// An expression with its type.
 #[derive(Debug, Clone, PartialEq)]

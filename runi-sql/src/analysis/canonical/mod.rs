@@ -31,7 +31,7 @@ use crate::engine::DataFusionEngine;
 use crate::parser::text::SqlText;
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::DFSchema;
-use datafusion::logical_expr::expr::{AggregateFunctionParams, InList, Sort};
+use datafusion::logical_expr::expr::{AggregateFunctionParams, Case, InList, Sort, WindowFunction};
 use datafusion::logical_expr::{
     Between, BinaryExpr, Expr, ExprSchemable, Like, Operator, Subquery, Volatility,
     WindowFunctionDefinition,
@@ -136,29 +136,7 @@ impl FormWriter<'_> {
             Expr::Literal(value, _) => literal(value),
             Expr::BinaryExpr(binary) => self.binary(binary, false),
             Expr::Not(inner) => self.negated(inner),
-            Expr::Between(between) => {
-                let (low, high) = self.bounds(between, between.negated);
-                // `between` always evaluates both limits, but `and` may skip the second one. This matters if a limit can fail.
-                if self.can_fail(&between.low) || self.can_fail(&between.high) {
-                    let tag = if between.negated {
-                        "not-between"
-                    } else {
-                        "between"
-                    };
-                    return call(
-                        tag,
-                        &self.all([between.expr.as_ref(), &between.low, &between.high])?,
-                    );
-                }
-                self.chain(
-                    if between.negated {
-                        Operator::Or
-                    } else {
-                        Operator::And
-                    },
-                    vec![(&low, false), (&high, false)],
-                )
-            }
+            Expr::Between(between) => self.between_form(between),
             Expr::IsNull(inner) | Expr::IsUnknown(inner) => call("is-null", &[self.write(inner)?]),
             Expr::IsNotNull(inner) | Expr::IsNotUnknown(inner) => {
                 call("is-not-null", &[self.write(inner)?])
@@ -170,28 +148,7 @@ impl FormWriter<'_> {
             Expr::Negative(inner) => call("negative", &[self.write(inner)?]),
             Expr::Like(like) => self.like("like", like, false),
             Expr::SimilarTo(like) => self.like("similar", like, false),
-            Expr::Case(case) => {
-                let mut parts = Vec::new();
-                match &case.expr {
-                    Some(operand) => parts.push(call("of", &[self.write(operand)?])?),
-                    None => parts.push("(of)".to_owned()),
-                }
-                for (when, then) in &case.when_then_expr {
-                    parts.push(call("when", &[self.write(when)?, self.write(then)?])?);
-                }
-                if let Some(otherwise) = &case.else_expr
-                    && !self
-                        .constant(otherwise)
-                        .is_some_and(|value| value.is_null())
-                {
-                    parts.push(call("else", &[self.write(otherwise)?])?);
-                }
-                // The type of a `case` depends on all branches, and a `null` has no type, so the form must contain the type.
-                call(
-                    "case",
-                    &[parts, vec![ty(&expr.get_type(self.schema).ok()?)]].concat(),
-                )
-            }
+            Expr::Case(case) => self.case_form(expr, case),
             Expr::Cast(cast) => self.cast("cast", &cast.expr, cast.field.data_type()),
             Expr::TryCast(cast) => self.cast("try-cast", &cast.expr, cast.field.data_type()),
             Expr::ScalarFunction(function)
@@ -225,23 +182,7 @@ impl FormWriter<'_> {
                     &parts,
                 )
             }
-            Expr::WindowFunction(window) => {
-                let name = match &window.fun {
-                    WindowFunctionDefinition::AggregateUDF(function) => function.name().to_owned(),
-                    WindowFunctionDefinition::WindowUDF(function) => function.name().to_owned(),
-                };
-                let params = &window.params;
-                let parts = [
-                    call("args", &self.all(&params.args)?)?,
-                    params.distinct.to_string(),
-                    call("filter", &self.all(params.filter.as_deref())?)?,
-                    call("partition", &sorted(self.all(&params.partition_by)?))?,
-                    call("order", &self.sorts(&params.order_by)?)?,
-                    quoted(&params.window_frame.to_string()),
-                    format!("{:?}", params.null_treatment),
-                ];
-                call(&format!("window {}", quoted(&name)), &parts)
-            }
+            Expr::WindowFunction(window) => self.window_form(window),
             Expr::ScalarSubquery(subquery) => call("scalar", &[self.subquery(subquery)?]),
             Expr::Exists(exists) => call(
                 if exists.negated {
@@ -264,6 +205,71 @@ impl FormWriter<'_> {
             }
             _ => None,
         }
+    }
+
+    fn between_form(&self, between: &Between) -> Option<String> {
+        let (low, high) = self.bounds(between, between.negated);
+        // `between` always evaluates both limits, but `and` may skip the second one. This matters if a limit can fail.
+        if self.can_fail(&between.low) || self.can_fail(&between.high) {
+            let tag = if between.negated {
+                "not-between"
+            } else {
+                "between"
+            };
+            return call(
+                tag,
+                &self.all([between.expr.as_ref(), &between.low, &between.high])?,
+            );
+        }
+        self.chain(
+            if between.negated {
+                Operator::Or
+            } else {
+                Operator::And
+            },
+            vec![(&low, false), (&high, false)],
+        )
+    }
+
+    fn case_form(&self, expr: &Expr, case: &Case) -> Option<String> {
+        let mut parts = Vec::new();
+        match &case.expr {
+            Some(operand) => parts.push(call("of", &[self.write(operand)?])?),
+            None => parts.push("(of)".to_owned()),
+        }
+        for (when, then) in &case.when_then_expr {
+            parts.push(call("when", &[self.write(when)?, self.write(then)?])?);
+        }
+        if let Some(otherwise) = &case.else_expr
+            && !self
+                .constant(otherwise)
+                .is_some_and(|value| value.is_null())
+        {
+            parts.push(call("else", &[self.write(otherwise)?])?);
+        }
+        // The type of a `case` depends on all branches, and a `null` has no type, so the form must contain the type.
+        call(
+            "case",
+            &[parts, vec![ty(&expr.get_type(self.schema).ok()?)]].concat(),
+        )
+    }
+
+    fn window_form(&self, window: &WindowFunction) -> Option<String> {
+        let name = match &window.fun {
+            WindowFunctionDefinition::AggregateUDF(function) => function.name().to_owned(),
+            WindowFunctionDefinition::WindowUDF(function) => function.name().to_owned(),
+        };
+        let params = &window.params;
+        let parts = [
+            call("args", &self.all(&params.args)?)?,
+            params.distinct.to_string(),
+            call("filter", &self.all(params.filter.as_deref())?)?,
+            call("partition", &sorted(self.all(&params.partition_by)?))?,
+            call("order", &self.sorts(&params.order_by)?)?,
+            quoted(&params.window_frame.to_string()),
+            format!("{:?}", params.null_treatment),
+        ];
+        call(&format!("window {}", quoted(&name)), &parts)
     }
 
     pub(crate) fn all<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> Option<Vec<String>> {

@@ -11,7 +11,9 @@ use crate::engine::DataFusionEngine;
 use crate::parser::text::SqlText;
 use crate::planner::{View, visit_expressions};
 use datafusion::common::{DFSchema, JoinType, ScalarValue};
-use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, Join, LogicalPlan, Operator};
+use datafusion::logical_expr::{
+    Aggregate, BinaryExpr, Distinct, Expr, Join, Limit, LogicalPlan, Operator, Projection, Union,
+};
 use datafusion::optimizer::Analyzer;
 use runi_model::sql::{Canonical, view_form};
 
@@ -107,26 +109,7 @@ impl PlanForm {
             LogicalPlan::Subquery(subquery) if subquery.outer_ref_columns.is_empty() => {
                 form_of(&subquery.subquery)
             }
-            LogicalPlan::Projection(projection) => {
-                let input = form_of(&projection.input)?;
-                let columns =
-                    input.writer(engine, projection.input.schema(), unordered, |writer| {
-                        let write = |expr: &Expr| {
-                            let form = writer.write(expr)?;
-                            // Whether it fails depends on the rows at this level.
-                            if writer.can_fail(expr) {
-                                input.with_rows("computed", &form)
-                            } else {
-                                Some(form)
-                            }
-                        };
-                        projection.expr.iter().map(write).collect()
-                    })?;
-                Some(Self {
-                    rows: input.rows,
-                    columns,
-                })
-            }
+            LogicalPlan::Projection(projection) => Self::projection(engine, projection, unordered),
             LogicalPlan::Filter(filter) => {
                 let input = form_of(&filter.input)?;
                 let condition =
@@ -151,27 +134,7 @@ impl PlanForm {
                     columns: input.columns,
                 })
             }
-            LogicalPlan::Limit(limit) => {
-                let input = form_of(&limit.input)?;
-                let empty = DFSchema::empty();
-                let writer = FormWriter {
-                    engine,
-                    schema: &empty,
-                    columns: &[],
-                    unordered,
-                };
-                // `offset 0` has no effect.
-                let skip = writer
-                    .all(limit.skip.as_deref())?
-                    .into_iter()
-                    .filter(|skip| Some(skip) != literal(&ScalarValue::from(0_i64)).as_ref());
-                let skip = call("skip", &skip.collect::<Vec<_>>())?;
-                let fetch = call("fetch", &writer.all(limit.fetch.as_deref())?)?;
-                Some(Self {
-                    rows: call("limit", &[skip, fetch, input.rows])?,
-                    columns: input.columns,
-                })
-            }
+            LogicalPlan::Limit(limit) => Self::limit(engine, limit, unordered),
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 let input = form_of(input)?;
                 let columns = sorted(input.columns.clone());
@@ -180,25 +143,7 @@ impl PlanForm {
                     columns: input.columns,
                 })
             }
-            LogicalPlan::Aggregate(aggregate) => {
-                let input = form_of(&aggregate.input)?;
-                let (groups, values) =
-                    input.writer(engine, aggregate.input.schema(), unordered, |writer| {
-                        Some((
-                            writer.all(&aggregate.group_expr)?,
-                            writer.all(&aggregate.aggr_expr)?,
-                        ))
-                    })?;
-                let columns = groups
-                    .iter()
-                    .chain(&values)
-                    .map(|column| call("grouped", std::slice::from_ref(column)));
-                let columns = columns.collect::<Option<_>>()?;
-                Some(Self {
-                    rows: call("group", &[call("by", &sorted(groups))?, input.rows])?,
-                    columns,
-                })
-            }
+            LogicalPlan::Aggregate(aggregate) => Self::aggregate(engine, aggregate, unordered),
             LogicalPlan::Window(window) => {
                 let input = form_of(&window.input)?;
                 let windows = input.writer(engine, window.input.schema(), unordered, |writer| {
@@ -214,36 +159,7 @@ impl PlanForm {
                     columns: [input.columns, windows].concat(),
                 })
             }
-            LogicalPlan::Union(union) => {
-                let inputs: Vec<Self> = union
-                    .inputs
-                    .iter()
-                    .map(|input| form_of(input))
-                    .collect::<Option<_>>()?;
-                // It matters which columns are below each other, but not in which order.
-                let below = |at: usize| {
-                    call(
-                        "below",
-                        &inputs
-                            .iter()
-                            .map(|input| input.columns.get(at).cloned())
-                            .collect::<Option<Vec<_>>>()?,
-                    )
-                };
-                let unsorted: Vec<String> = (0..plan.schema().fields().len())
-                    .map(below)
-                    .collect::<Option<_>>()?;
-                let all = sorted(unsorted.clone());
-                let column = |form: &String| {
-                    Some(format!("(union-column {})", all.binary_search(form).ok()?))
-                };
-                let columns = unsorted.iter().map(column).collect::<Option<_>>()?;
-                let rows = inputs.into_iter().map(|input| input.rows).collect();
-                Some(Self {
-                    rows: call("union", &[all, rows].concat())?,
-                    columns,
-                })
-            }
+            LogicalPlan::Union(union) => Self::union(engine, union, unordered),
             LogicalPlan::Join(join) => Self::join(engine, join, unordered),
             LogicalPlan::EmptyRelation(empty) if empty.schema.fields().is_empty() => Some(Self {
                 rows: format!("(nothing {})", empty.produce_one_row),
@@ -251,6 +167,106 @@ impl PlanForm {
             }),
             _ => None,
         }
+    }
+
+    fn projection(
+        engine: &DataFusionEngine,
+        projection: &Projection,
+        unordered: bool,
+    ) -> Option<Self> {
+        let input = Self::new(engine, &projection.input, unordered)?;
+        let columns = input.writer(engine, projection.input.schema(), unordered, |writer| {
+            let write = |expr: &Expr| {
+                let form = writer.write(expr)?;
+                // Whether it fails depends on the rows at this level.
+                if writer.can_fail(expr) {
+                    input.with_rows("computed", &form)
+                } else {
+                    Some(form)
+                }
+            };
+            projection.expr.iter().map(write).collect()
+        })?;
+        Some(Self {
+            rows: input.rows,
+            columns,
+        })
+    }
+
+    fn limit(engine: &DataFusionEngine, limit: &Limit, unordered: bool) -> Option<Self> {
+        let input = Self::new(engine, &limit.input, unordered)?;
+        let empty = DFSchema::empty();
+        let writer = FormWriter {
+            engine,
+            schema: &empty,
+            columns: &[],
+            unordered,
+        };
+        // `offset 0` has no effect.
+        let skip = writer
+            .all(limit.skip.as_deref())?
+            .into_iter()
+            .filter(|skip| Some(skip) != literal(&ScalarValue::from(0_i64)).as_ref());
+        let skip = call("skip", &skip.collect::<Vec<_>>())?;
+        let fetch = call("fetch", &writer.all(limit.fetch.as_deref())?)?;
+        Some(Self {
+            rows: call("limit", &[skip, fetch, input.rows])?,
+            columns: input.columns,
+        })
+    }
+
+    fn aggregate(
+        engine: &DataFusionEngine,
+        aggregate: &Aggregate,
+        unordered: bool,
+    ) -> Option<Self> {
+        let input = Self::new(engine, &aggregate.input, unordered)?;
+        let (groups, values) =
+            input.writer(engine, aggregate.input.schema(), unordered, |writer| {
+                Some((
+                    writer.all(&aggregate.group_expr)?,
+                    writer.all(&aggregate.aggr_expr)?,
+                ))
+            })?;
+        let columns = groups
+            .iter()
+            .chain(&values)
+            .map(|column| call("grouped", std::slice::from_ref(column)));
+        let columns = columns.collect::<Option<_>>()?;
+        Some(Self {
+            rows: call("group", &[call("by", &sorted(groups))?, input.rows])?,
+            columns,
+        })
+    }
+
+    fn union(engine: &DataFusionEngine, union: &Union, unordered: bool) -> Option<Self> {
+        let inputs: Vec<Self> = union
+            .inputs
+            .iter()
+            .map(|input| Self::new(engine, input, unordered))
+            .collect::<Option<_>>()?;
+        // It matters which columns are below each other, but not in which order.
+        let below = |at: usize| {
+            call(
+                "below",
+                &inputs
+                    .iter()
+                    .map(|input| input.columns.get(at).cloned())
+                    .collect::<Option<Vec<_>>>()?,
+            )
+        };
+        let unsorted: Vec<String> = (0..union.schema.fields().len())
+            .map(below)
+            .collect::<Option<_>>()?;
+        let all = sorted(unsorted.clone());
+        let column =
+            |form: &String| Some(format!("(union-column {})", all.binary_search(form).ok()?));
+        let columns = unsorted.iter().map(column).collect::<Option<_>>()?;
+        let rows = inputs.into_iter().map(|input| input.rows).collect();
+        Some(Self {
+            rows: call("union", &[all, rows].concat())?,
+            columns,
+        })
     }
 
     /// The form of each output column of the plan, with its name.

@@ -18,7 +18,9 @@ use column::{Scopes, SourceColumns, mark_column_not_null, mark_not_null, merge, 
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Column, DFSchema, JoinType};
 use datafusion::logical_expr::utils::{grouping_set_to_exprlist, merge_schema};
-use datafusion::logical_expr::{Aggregate, Distinct, Expr, Join, LogicalPlan};
+use datafusion::logical_expr::{
+    Aggregate, Distinct, Expr, Join, LogicalPlan, Union, Unnest, Values,
+};
 use equality::Equality;
 use runi_model::sql::{Dependence, Influence, MaskSet};
 use rustc_hash::FxHashMap;
@@ -102,33 +104,7 @@ impl Lineage {
                 columns.extend(self.columns(&window.window_expr, window.input.schema(), &columns));
                 columns
             }
-            LogicalPlan::Union(union) => {
-                let inputs: Vec<Vec<ColumnLineage>> = union
-                    .inputs
-                    .iter()
-                    .map(|input| self.trace_plan(input))
-                    .collect();
-                let has_constants = |at: usize| {
-                    inputs
-                        .iter()
-                        .any(|input| input.get(at).is_some_and(|column| column.from.is_empty()))
-                };
-                let width = inputs.first().map_or(0, Vec::len);
-                let column = |at: usize| {
-                    let mut all = ColumnLineage::default();
-                    let how = if has_constants(at) {
-                        Dependence::new(Influence::Identity, MaskSet::BESIDE_CONSTANTS)
-                    } else {
-                        Dependence::IDENTITY
-                    };
-                    for column in inputs.iter().filter_map(|input| input.get(at)) {
-                        all.add(column, how);
-                        all.nullable |= column.nullable;
-                    }
-                    all
-                };
-                (0..width).map(column).collect()
-            }
+            LogicalPlan::Union(union) => self.trace_union(union),
             LogicalPlan::Distinct(Distinct::All(input)) => {
                 let columns = self.trace_plan(input);
                 self.add_row_influences(&columns);
@@ -145,56 +121,11 @@ impl Lineage {
                 }
                 self.columns(&on.select_expr, on.input.schema(), &input)
             }
-            LogicalPlan::Values(values) => {
-                let schema = DFSchema::empty();
-                let scope = Scope {
-                    schema: &schema,
-                    nullable: &[],
-                };
-                let nullable = |index: usize| {
-                    values.values.iter().any(|row| {
-                        row.get(index)
-                            .is_none_or(|value| scope.nullable(value, &ColumnSet::new()))
-                    })
-                };
-                let column = |index: usize| {
-                    let mut column = ColumnLineage {
-                        nullable: nullable(index),
-                        ..ColumnLineage::default()
-                    };
-                    // A lateral `values` can read columns of the outer query.
-                    for value in values.values.iter().filter_map(|row| row.get(index)) {
-                        self.trace_expr(value, &[], Dependence::IDENTITY, &mut column);
-                    }
-                    column
-                };
-                (0..values.schema.fields().len()).map(column).collect()
-            }
+            LogicalPlan::Values(values) => self.trace_values(values),
             LogicalPlan::EmptyRelation(empty) => {
                 vec![ColumnLineage::default(); empty.schema.fields().len()]
             }
-            LogicalPlan::Unnest(unnest) => {
-                let input = self.trace_plan(&unnest.input);
-                let column = |index: &usize| {
-                    let mut column = ColumnLineage {
-                        nullable: true,
-                        ..ColumnLineage::default()
-                    };
-                    match input.get(*index) {
-                        Some(list) => column.add(list, Influence::Transformation),
-                        None => column.opaque = Some("`unnest` is not traced".to_owned()),
-                    }
-                    column
-                };
-                let columns: Vec<ColumnLineage> =
-                    unnest.dependency_indices.iter().map(column).collect();
-                let lists = unnest
-                    .exec_columns
-                    .iter()
-                    .filter_map(|column| unnest.input.schema().maybe_index_of_column(column));
-                self.add_row_influences(lists.filter_map(|index| input.get(index)));
-                columns
-            }
+            LogicalPlan::Unnest(unnest) => self.trace_unnest(unnest),
             other => {
                 for input in other.inputs() {
                     self.trace_plan(input);
@@ -211,6 +142,82 @@ impl Lineage {
                 vec![ColumnLineage::opaque(&reason); other.schema().fields().len()]
             }
         }
+    }
+
+    fn trace_union(&mut self, union: &Union) -> Vec<ColumnLineage> {
+        let inputs: Vec<Vec<ColumnLineage>> = union
+            .inputs
+            .iter()
+            .map(|input| self.trace_plan(input))
+            .collect();
+        let has_constants = |at: usize| {
+            inputs
+                .iter()
+                .any(|input| input.get(at).is_some_and(|column| column.from.is_empty()))
+        };
+        let width = inputs.first().map_or(0, Vec::len);
+        let column = |at: usize| {
+            let mut all = ColumnLineage::default();
+            let how = if has_constants(at) {
+                Dependence::new(Influence::Identity, MaskSet::BESIDE_CONSTANTS)
+            } else {
+                Dependence::IDENTITY
+            };
+            for column in inputs.iter().filter_map(|input| input.get(at)) {
+                all.add(column, how);
+                all.nullable |= column.nullable;
+            }
+            all
+        };
+        (0..width).map(column).collect()
+    }
+
+    fn trace_values(&mut self, values: &Values) -> Vec<ColumnLineage> {
+        let schema = DFSchema::empty();
+        let scope = Scope {
+            schema: &schema,
+            nullable: &[],
+        };
+        let nullable = |index: usize| {
+            values.values.iter().any(|row| {
+                row.get(index)
+                    .is_none_or(|value| scope.nullable(value, &ColumnSet::new()))
+            })
+        };
+        let column = |index: usize| {
+            let mut column = ColumnLineage {
+                nullable: nullable(index),
+                ..ColumnLineage::default()
+            };
+            // A lateral `values` can read columns of the outer query.
+            for value in values.values.iter().filter_map(|row| row.get(index)) {
+                self.trace_expr(value, &[], Dependence::IDENTITY, &mut column);
+            }
+            column
+        };
+        (0..values.schema.fields().len()).map(column).collect()
+    }
+
+    fn trace_unnest(&mut self, unnest: &Unnest) -> Vec<ColumnLineage> {
+        let input = self.trace_plan(&unnest.input);
+        let column = |index: &usize| {
+            let mut column = ColumnLineage {
+                nullable: true,
+                ..ColumnLineage::default()
+            };
+            match input.get(*index) {
+                Some(list) => column.add(list, Influence::Transformation),
+                None => column.opaque = Some("`unnest` is not traced".to_owned()),
+            }
+            column
+        };
+        let columns: Vec<ColumnLineage> = unnest.dependency_indices.iter().map(column).collect();
+        let lists = unnest
+            .exec_columns
+            .iter()
+            .filter_map(|column| unnest.input.schema().maybe_index_of_column(column));
+        self.add_row_influences(lists.filter_map(|index| input.get(index)));
+        columns
     }
 
     /// Collects the properties of the expressions in this node.

@@ -10,6 +10,7 @@ use crate::analysis::nulls::is_not_null_literal;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::Column;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::expr::{AggregateFunction, Case, WindowFunction};
 use datafusion::logical_expr::{Expr, ExprSchemable, Subquery, WindowFunctionDefinition};
 use runi_model::sql::{Dependence, Influence, MaskSet, Operator};
 use std::sync::Arc;
@@ -83,106 +84,9 @@ impl Lineage {
                     .find_map(|(schema, columns)| find_column(column, &[(schema, columns)]));
                 add_read(outer, &column.name, how, into);
             }
-            Expr::Case(case) => {
-                // If all results are null in the same rows, the conditions do not decide where there is a value.
-                let decided_by = null_with(expr);
-                let condition = if decided_by.is_some() {
-                    Operator::Computation
-                } else {
-                    Operator::Condition
-                };
-                // If all results are values of one column, conditions on the same column say nothing more about it.
-                let says_more = |part: &&Expr| {
-                    let Some(Expr::Column(column)) = decided_by else {
-                        return true;
-                    };
-                    part.column_refs().into_iter().any(|read| read != column)
-                        || part.exists(|part| Ok(is_subquery(part))).unwrap_or(true)
-                };
-                let conditions = case
-                    .when_then_expr
-                    .iter()
-                    .map(|(when, _)| when.as_ref())
-                    .chain(case.expr.as_deref());
-                conditions.filter(says_more).for_each(|part| {
-                    self.read((condition, MaskSet::NONE), part, scopes, how, into)
-                });
-                let results = case
-                    .when_then_expr
-                    .iter()
-                    .map(|(_, then)| then)
-                    .chain(&case.else_expr);
-                let has_constants = results.clone().any(|part| is_not_null_literal(part));
-                let masks = if has_constants {
-                    MaskSet::BESIDE_CONSTANTS
-                } else {
-                    MaskSet::SOME
-                };
-                results
-                    .for_each(|part| self.read((Operator::Branch, masks), part, scopes, how, into));
-            }
-            Expr::AggregateFunction(function) => {
-                let params = &function.params;
-                let name = function.func.name();
-                for arg in &params.args {
-                    self.read(
-                        (aggregate(name), masks_after_aggregate(name)),
-                        arg,
-                        scopes,
-                        how,
-                        into,
-                    );
-                    if params.distinct {
-                        self.choose_rows(arg, scopes);
-                    }
-                }
-                for part in params
-                    .filter
-                    .as_deref()
-                    .into_iter()
-                    .chain(params.order_by.iter().map(|by| &by.expr))
-                {
-                    self.read((Operator::Key, MaskSet::NONE), part, scopes, how, into);
-                }
-            }
-            Expr::WindowFunction(function) => {
-                let argument = match &function.fun {
-                    WindowFunctionDefinition::AggregateUDF(udf) => {
-                        (aggregate(udf.name()), masks_after_aggregate(udf.name()))
-                    }
-                    WindowFunctionDefinition::WindowUDF(udf) => {
-                        (aggregate(udf.name()), masks_after_aggregate(udf.name()))
-                    }
-                };
-                let params = &function.params;
-                for (at, arg) in params.args.iter().enumerate() {
-                    // The second one says which row has the value.
-                    self.read(
-                        if at == 1 {
-                            (Operator::Condition, MaskSet::NONE)
-                        } else {
-                            argument
-                        },
-                        arg,
-                        scopes,
-                        how,
-                        into,
-                    );
-                    if params.distinct {
-                        self.choose_rows(arg, scopes);
-                    }
-                }
-                params.filter.iter().for_each(|part| {
-                    self.read((Operator::Key, MaskSet::NONE), part, scopes, how, into)
-                });
-                for key in params
-                    .partition_by
-                    .iter()
-                    .chain(params.order_by.iter().map(|by| &by.expr))
-                {
-                    self.read((Operator::Key, MaskSet::NONE), key, scopes, how, into);
-                }
-            }
+            Expr::Case(case) => self.trace_case(expr, case, scopes, how, into),
+            Expr::AggregateFunction(function) => self.trace_aggregate(function, scopes, how, into),
+            Expr::WindowFunction(function) => self.trace_window(function, scopes, how, into),
             Expr::ScalarSubquery(subquery) => {
                 for column in self.subquery(subquery, scopes).columns {
                     into.add(
@@ -292,6 +196,128 @@ impl Lineage {
                     Ok(TreeNodeRecursion::Continue)
                 });
             }
+        }
+    }
+
+    fn trace_case(
+        &mut self,
+        expr: &Expr,
+        case: &Case,
+        scopes: Scopes<'_>,
+        how: Dependence,
+        into: &mut ColumnLineage,
+    ) {
+        // If all results are null in the same rows, the conditions do not decide where there is a value.
+        let decided_by = null_with(expr);
+        let condition = if decided_by.is_some() {
+            Operator::Computation
+        } else {
+            Operator::Condition
+        };
+        // If all results are values of one column, conditions on the same column say nothing more about it.
+        let says_more = |part: &&Expr| {
+            let Some(Expr::Column(column)) = decided_by else {
+                return true;
+            };
+            part.column_refs().into_iter().any(|read| read != column)
+                || part.exists(|part| Ok(is_subquery(part))).unwrap_or(true)
+        };
+        let conditions = case
+            .when_then_expr
+            .iter()
+            .map(|(when, _)| when.as_ref())
+            .chain(case.expr.as_deref());
+        conditions
+            .filter(says_more)
+            .for_each(|part| self.read((condition, MaskSet::NONE), part, scopes, how, into));
+        let results = case
+            .when_then_expr
+            .iter()
+            .map(|(_, then)| then)
+            .chain(&case.else_expr);
+        let has_constants = results.clone().any(|part| is_not_null_literal(part));
+        let masks = if has_constants {
+            MaskSet::BESIDE_CONSTANTS
+        } else {
+            MaskSet::SOME
+        };
+        results.for_each(|part| self.read((Operator::Branch, masks), part, scopes, how, into));
+    }
+
+    fn trace_aggregate(
+        &mut self,
+        function: &AggregateFunction,
+        scopes: Scopes<'_>,
+        how: Dependence,
+        into: &mut ColumnLineage,
+    ) {
+        let params = &function.params;
+        let name = function.func.name();
+        for arg in &params.args {
+            self.read(
+                (aggregate(name), masks_after_aggregate(name)),
+                arg,
+                scopes,
+                how,
+                into,
+            );
+            if params.distinct {
+                self.choose_rows(arg, scopes);
+            }
+        }
+        for part in params
+            .filter
+            .as_deref()
+            .into_iter()
+            .chain(params.order_by.iter().map(|by| &by.expr))
+        {
+            self.read((Operator::Key, MaskSet::NONE), part, scopes, how, into);
+        }
+    }
+
+    fn trace_window(
+        &mut self,
+        function: &WindowFunction,
+        scopes: Scopes<'_>,
+        how: Dependence,
+        into: &mut ColumnLineage,
+    ) {
+        let argument = match &function.fun {
+            WindowFunctionDefinition::AggregateUDF(udf) => {
+                (aggregate(udf.name()), masks_after_aggregate(udf.name()))
+            }
+            WindowFunctionDefinition::WindowUDF(udf) => {
+                (aggregate(udf.name()), masks_after_aggregate(udf.name()))
+            }
+        };
+        let params = &function.params;
+        for (at, arg) in params.args.iter().enumerate() {
+            // The second one says which row has the value.
+            self.read(
+                if at == 1 {
+                    (Operator::Condition, MaskSet::NONE)
+                } else {
+                    argument
+                },
+                arg,
+                scopes,
+                how,
+                into,
+            );
+            if params.distinct {
+                self.choose_rows(arg, scopes);
+            }
+        }
+        params
+            .filter
+            .iter()
+            .for_each(|part| self.read((Operator::Key, MaskSet::NONE), part, scopes, how, into));
+        for key in params
+            .partition_by
+            .iter()
+            .chain(params.order_by.iter().map(|by| &by.expr))
+        {
+            self.read((Operator::Key, MaskSet::NONE), key, scopes, how, into);
         }
     }
 

@@ -31,7 +31,7 @@ pub(crate) enum JsonError {
     #[error("a text is not valid JSON, or nests deeper than 128 levels")]
     Text,
     #[error("invalid JSON path: {0}")]
-    Path(&'static str),
+    Path(path::JsonPathError),
 }
 
 impl From<JsonError> for DataFusionError {

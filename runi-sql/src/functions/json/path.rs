@@ -2,6 +2,25 @@
 
 use runi_io::json::JsonText;
 
+/// Why a text is not a supported JSON path.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum JsonPathError {
+    #[error(
+        "a wildcard selects several values; get the items of an array with `json_array_elements`"
+    )]
+    Wildcard,
+    #[error("each step must start with `.` or `[`")]
+    InvalidStep,
+    #[error("a key must follow each `.`")]
+    MissingKey,
+    #[error("a key in quotes has no closing `\"`")]
+    UnclosedKey,
+    #[error("an index has no closing `]`")]
+    UnclosedIndex,
+    #[error("an index must be a whole number")]
+    InvalidIndex,
+}
+
 #[derive(Debug)]
 enum Step {
     Key(String),
@@ -14,17 +33,14 @@ enum Step {
 #[derive(Debug, Default)]
 pub(super) struct Path(Vec<Step>);
 
-const WILDCARD: &str =
-    "a wildcard selects several values; get the items of an array with `json_array_elements`";
-
 impl Path {
     pub(super) fn index(index: i64) -> Self {
         Self(vec![Step::Index(index)])
     }
 
     /// # Errors
-    /// A sentence that does not repeat the path, because a path from a column may be sensitive.
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+    /// The error does not repeat the path, because a path from a column may be sensitive.
+    pub(super) fn parse(text: &str) -> Result<Self, JsonPathError> {
         if let Some(pointer) = text.strip_prefix('/') {
             return Ok(Self(
                 pointer
@@ -36,7 +52,7 @@ impl Path {
         let mut rest = match text.strip_prefix('$') {
             Some(rest) => rest,
             None if text.is_empty() => text,
-            None if text == "*" => return Err(WILDCARD),
+            None if text == "*" => return Err(JsonPathError::Wildcard),
             None => return Ok(Self(vec![Step::Key(text.to_owned())])),
         };
         let mut steps = Vec::new();
@@ -49,7 +65,7 @@ impl Path {
                 (Some(text), ..) => quoted_key(text)?,
                 (_, Some(text), _) => key(text)?,
                 (.., Some(text)) => index(text)?,
-                _ => return Err("each step must start with `.` or `[`"),
+                _ => return Err(JsonPathError::InvalidStep),
             };
             steps.push(step);
             rest = after;
@@ -88,12 +104,12 @@ impl Path {
 }
 
 /// A step, and the text after it.
-type Parsed<'a> = Result<(Step, &'a str), &'static str>;
+type Parsed<'a> = Result<(Step, &'a str), JsonPathError>;
 
 fn key(text: &str) -> Parsed<'_> {
     match text.split_at(text.find(['.', '[']).unwrap_or(text.len())) {
-        ("", _) => Err("a key must follow each `.`"),
-        (key, _) if key.starts_with('*') => Err(WILDCARD),
+        ("", _) => Err(JsonPathError::MissingKey),
+        (key, _) if key.starts_with('*') => Err(JsonPathError::Wildcard),
         (key, rest) => Ok((Step::Key(key.to_owned()), rest)),
     }
 }
@@ -107,13 +123,13 @@ fn quoted_key(text: &str) -> Parsed<'_> {
             other => key.push(other),
         }
     }
-    Err("a key in quotes has no closing `\"`")
+    Err(JsonPathError::UnclosedKey)
 }
 
 fn index(text: &str) -> Parsed<'_> {
-    let (inside, rest) = text.split_once(']').ok_or("an index has no closing `]`")?;
+    let (inside, rest) = text.split_once(']').ok_or(JsonPathError::UnclosedIndex)?;
     if inside == "*" {
-        return Err(WILDCARD);
+        return Err(JsonPathError::Wildcard);
     }
     let number = inside
         .strip_prefix('#')
@@ -123,6 +139,6 @@ fn index(text: &str) -> Parsed<'_> {
         .parse::<i64>()
         .ok()
         .filter(|_| !number.starts_with('+'))
-        .ok_or("an index must be a whole number")?;
+        .ok_or(JsonPathError::InvalidIndex)?;
     Ok((Step::Index(index), rest))
 }
