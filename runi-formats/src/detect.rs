@@ -79,6 +79,7 @@ pub(crate) fn explain(
         format,
         Format::Csv(_) | Format::FixedWidth(_) | Format::Json { .. }
     );
+
     if let Some((_, name, extension, program)) = COMPRESSIONS
         .iter()
         .find(|(known, ..)| start.starts_with(known))
@@ -94,6 +95,7 @@ pub(crate) fn explain(
         return (!next.contains(&format!("`type={}`", format.name())))
             .then(|| format!("{is}; {next}"));
     }
+
     match start {
         _ if System::of_file(start) == Some(System::DuckDb) => {
             Some("is a DuckDB database; read it with `type=duckdb` and `table=`".to_owned())

@@ -22,6 +22,7 @@ pub(crate) fn open(
             "has fixed widths, so it needs a contract",
         )
     })?;
+
     let mut fields = contract
         .fields
         .iter()
@@ -39,6 +40,7 @@ pub(crate) fn open(
                 .unwrap_or_default()
         })
         .collect();
+
     let (schema, matched) = (
         contract_schema(contract),
         ColumnMatch::by_name(contract, &names),
@@ -49,6 +51,7 @@ pub(crate) fn open(
         targets: matched.fields,
         width: schema.fields().len(),
     });
+
     let (several, mut drifts, mut opened) = (files.len() > 1, Vec::new(), Vec::new());
     for file in files {
         head(spec, &file, Framing::Lines, 1)?;
@@ -66,6 +69,7 @@ pub(crate) fn open(
                 .filter(is_drift)
                 .map(|drift| drift.clone().in_file(several, &file.name)),
         );
+
         if spec.needs(&in_path) {
             opened.push(TextFile {
                 file,
@@ -76,6 +80,7 @@ pub(crate) fn open(
             });
         }
     }
+
     Ok(
         TextReader::new(spec.name, schema, opened, Framing::Lines, options)
             .into_source(drift::check(spec, drifts)?),
@@ -115,6 +120,7 @@ impl Columns {
                 .unwrap_or(line.len()),
             None => line.len().min(character as usize),
         };
+
         for (at, column) in self.format.columns.iter().enumerate() {
             let padded = line
                 .get(offset(column.start)..offset(column.end))
@@ -129,6 +135,7 @@ impl Columns {
                     "has {length} characters, and ends in the middle of a cell"
                 )));
             }
+
             let start = base + offset(column.start) + indent;
             let is_null = self.format.nulls.iter().any(|null| null.as_bytes() == text);
             each(
@@ -140,6 +147,7 @@ impl Columns {
                 },
             );
         }
+
         match self
             .format
             .columns

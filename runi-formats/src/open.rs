@@ -22,6 +22,7 @@ pub fn open_files(
             nearest: None,
         });
     }
+
     let files = match spec.read_before {
         Some(before) => before.new_files(spec.name, files)?,
         None => files,
@@ -29,6 +30,7 @@ pub fn open_files(
     if let Some(contract) = spec.contract.filter(|_| files.is_empty()) {
         return Ok(OpenSource::empty(contract));
     }
+
     let files = if spec.location.is_shaped() {
         files
             .into_iter()
@@ -37,6 +39,7 @@ pub fn open_files(
     } else {
         files
     };
+
     match &spec.location.format {
         Format::FixedWidth(format) => crate::fixed_width::open(spec, format, files, options),
         Format::Spreadsheet(format) => sheet::open(spec, format, files, options),

@@ -57,6 +57,7 @@ pub fn values<'a>(
     let Some(ty) = engine_type(ty) else {
         return Ok(None);
     };
+
     let (mut data, mut cells) = (Vec::new(), Vec::new());
     for text in texts {
         cells.push(match text {
@@ -73,6 +74,7 @@ pub fn values<'a>(
             None => Cell::NULL,
         });
     }
+
     let data = Buffer::from_vec(data);
     let cells = Cells {
         data: &data,
@@ -82,6 +84,7 @@ pub fn values<'a>(
         rows: cells.len(),
         quote: b'"',
     };
+
     let built = crate::convert::build(&ty, &cells)?;
     Ok(Some((built.array, built.failures)))
 }
@@ -98,17 +101,20 @@ pub fn texts(array: &ArrayRef) -> Result<Vec<Option<String>>, StorageError> {
         }
         _ => ArrayRef::clone(array),
     };
+
     if let DataType::Decimal128(..) = array.data_type() {
         let decimals = array.as_primitive::<Decimal128Type>();
         return Ok((0..array.len())
             .map(|row| (!decimals.is_null(row)).then(|| decimals.value_as_string(row)))
             .collect());
     }
+
     if runi_io::json::has_json(array.data_type()) {
         let texts = runi_io::json::encode(&array)
             .map_err(StorageError::engine("cannot write a value as text"))?;
         return Ok(texts.iter().map(|text| text.map(str::to_owned)).collect());
     }
+
     let is_float = array.data_type().is_floating();
     let text = |row| {
         Ok(canonical::text(&array, row)?
@@ -143,12 +149,14 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, J
     if text.len() > MAX_BYTES {
         return Err(JsonRecordError::TooLarge);
     }
+
     let numbered = |index: usize, result: Result<JsonRecord, JsonRecordError>| {
         result.map_err(|error| JsonRecordError::InObject {
             index,
             error: Box::new(error),
         })
     };
+
     if text.trim_start().starts_with('[') {
         let whole = Scanner::new(text.as_bytes(), 0, text.len())
             .whole()
@@ -174,6 +182,7 @@ pub fn json_records_with(text: &str, json: &[&str]) -> Result<Vec<JsonRecord>, J
             .map(|(number, object)| numbered(number, json_record(object, json)))
             .collect();
     }
+
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     lines
         .enumerate()
@@ -185,6 +194,7 @@ fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, JsonRecordError>
     let bytes = text.as_bytes();
     let mut entries: JsonRecord = Vec::new();
     let mut duplicate = None;
+
     let mut put = |key: Cell, value: Cell| {
         let key = key.text(bytes, b'"').unwrap_or_default();
         if entries.iter().any(|(known, _)| *known == key) {
@@ -199,6 +209,7 @@ fn json_record(text: &str, json: &[&str]) -> Result<JsonRecord, JsonRecordError>
         };
         entries.push((key, text));
     };
+
     Scanner::new(bytes, 0, bytes.len())
         .record(&mut put)
         .map_err(JsonRecordError::syntax)?;
@@ -241,6 +252,7 @@ mod tests {
             (DataType::Float32, "-1.5e-30", Some("-1.5e-30")),
             (DataType::Binary, "00ff", Some("00ff")),
         ];
+
         for (ty, text, expected) in cases {
             assert_eq!(read(&ty, text).as_deref(), expected, "{ty}: {text}");
         }

@@ -158,6 +158,7 @@ impl Encoding {
         let compressed = |output, compression: Compression| {
             CompressedOutput::new(output, compression.resolve(&self.location.path))
         };
+
         Ok(match &self.location.format {
             Format::FixedWidth(_) | Format::Spreadsheet(_) => {
                 return Err(EncodeError::Unsupported(

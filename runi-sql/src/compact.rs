@@ -71,6 +71,7 @@ mod tests {
         let schema = Arc::new(Schema::new(vec![Field::new("a", DataType::Utf8View, true)]));
         let whole = RecordBatch::try_new(schema, vec![Arc::new(texts)]).unwrap();
         let part = whole.slice(100, 50);
+
         let small = compact(part.clone()).unwrap();
         assert_eq!(small, part);
         assert!(
@@ -78,6 +79,7 @@ mod tests {
             "{}",
             small.get_array_memory_size()
         );
+
         let numbers = RecordBatch::try_from_iter([(
             "n",
             Arc::new(Int64Array::from_iter_values(0..20_000)) as ArrayRef,
@@ -89,6 +91,7 @@ mod tests {
                 .get_array_memory_size()
                 < 1_000
         );
+
         // Views that use most of their buffers are not copied.
         assert_eq!(
             compact(whole.clone())

@@ -120,6 +120,7 @@ impl DataFusionEngine {
                 help,
             }]);
         }
+
         let (inputs, exprs, queries, extended) = Default::default();
         Ok(Arc::new(Self {
             functions,
@@ -260,6 +261,7 @@ impl SqlEngine for DataFusionEngine {
             ids.push((name.clone(), input.id));
             inputs.push(input);
         }
+
         cached(
             &self.queries,
             &(ids, sql.to_owned(), bindings.clone()),

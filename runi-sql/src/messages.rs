@@ -213,6 +213,7 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
         .diagnostic()
         .and_then(|diagnostic| diagnostic.span)
         .map(|span| text.range(sql_span(span)));
+
     let root = error.find_root();
     if let DataFusionError::External(external) = root {
         if let Some(UnknownView(name)) = external.downcast_ref() {
@@ -222,6 +223,7 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
             return not_allowed(message, range, help);
         }
     }
+
     if let DataFusionError::Plan(message)
     | DataFusionError::NotImplemented(message)
     | DataFusionError::Internal(message) = root
@@ -233,6 +235,7 @@ fn convert_one(error: &DataFusionError, text: &SqlText<'_>, known: KnownNames<'_
     {
         return not_allowed(*problem, range, *help);
     }
+
     match root {
         DataFusionError::SchemaError(error, _) => schema_error(error, text, range, known),
         DataFusionError::NotImplemented(message) if message.contains("PGOverlap") => not_allowed(
@@ -350,6 +353,7 @@ fn schema_error(
                     return unknown_table(relation.table().to_owned(), range, text, views);
                 }
             }
+
             let columns = valid_fields
                 .iter()
                 .filter(|valid| field.relation.is_none() || valid.relation == field.relation);
@@ -367,6 +371,7 @@ fn schema_error(
                     help: Some("rename one of them with `as`".to_owned()),
                 };
             }
+
             if columns.is_empty() {
                 columns = known.columns.to_vec();
             }
@@ -410,6 +415,7 @@ fn ungrouped(message: &str, range: Option<Range<usize>>, text: &SqlText<'_>) -> 
             ),
         };
     };
+
     SqlError {
         kind: SqlErrorKind::Other,
         message: format!("`{column}` is neither in `group by` nor in an aggregate"),
@@ -474,6 +480,7 @@ pub(crate) fn unknown_column(
             )),
         };
     }
+
     SqlError {
         kind: SqlErrorKind::UnknownColumn {
             name: name.to_owned(),

@@ -205,6 +205,7 @@ pub(crate) fn rewrite_expressions(
                 &scan.source.schema(),
             )?);
         }
+
         let names = NamePreserver::new(&plan);
         let plan = plan.map_expressions(|expr| {
             let name = names.save(&expr);
@@ -216,5 +217,6 @@ pub(crate) fn rewrite_expressions(
             Ok(plan)
         }
     })?;
+
     Ok(plan.data)
 }

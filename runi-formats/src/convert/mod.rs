@@ -208,6 +208,7 @@ pub(crate) fn primitive_of<T: ArrowPrimitiveType>(
 ) -> (PrimitiveArray<T>, Option<BooleanBuffer>) {
     let mut values: Vec<T::Native> = Vec::with_capacity(cells.rows);
     let (mut nulls, mut failures) = (RowBits::new(cells.rows), RowBits::new(cells.rows));
+
     for (row, cell) in cells.iter().enumerate() {
         let kind = cell.kind();
         let value = match kind {
@@ -229,6 +230,7 @@ pub(crate) fn primitive_of<T: ArrowPrimitiveType>(
             }
         }
     }
+
     (
         PrimitiveArray::new(values.into(), nulls.nulls()),
         failures.finish(),
@@ -238,6 +240,7 @@ pub(crate) fn primitive_of<T: ArrowPrimitiveType>(
 fn boolean(cells: &Cells<'_>) -> ParsedColumn {
     let mut values = BooleanBufferBuilder::new(cells.rows);
     let (mut nulls, mut failures) = (RowBits::new(cells.rows), RowBits::new(cells.rows));
+
     for (row, cell) in cells.iter().enumerate() {
         let kind = cell.kind();
         let value = match kind {
@@ -255,6 +258,7 @@ fn boolean(cells: &Cells<'_>) -> ParsedColumn {
             }
         }
     }
+
     ParsedColumn {
         array: Arc::new(BooleanArray::new(values.finish(), nulls.nulls())),
         failures: failures.finish(),
@@ -268,6 +272,7 @@ fn text(cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
     let mut ends: Vec<i64> = Vec::with_capacity(cells.rows + 1);
     let mut nulls = RowBits::new(cells.rows);
     ends.push(0);
+
     for (row, cell) in cells.iter().enumerate() {
         match cell.kind() {
             Kind::Null => nulls.set(row),
@@ -279,6 +284,7 @@ fn text(cells: &Cells<'_>) -> Result<ParsedColumn, StorageError> {
         }
         ends.push(texts.len() as i64);
     }
+
     let array =
         LargeStringArray::try_new(OffsetBuffer::new(ends.into()), texts.into(), nulls.nulls())
             .map_err(StorageError::engine("cannot build a text column"))?;
@@ -315,6 +321,7 @@ fn json(cells: &Cells<'_>) -> ParsedColumn {
         StringViewBuilder::with_capacity(cells.rows),
         RowBits::new(cells.rows),
     );
+
     for (row, cell) in cells.iter().enumerate() {
         let bytes = match cell.kind() {
             Kind::Null => {
@@ -326,12 +333,14 @@ fn json(cells: &Cells<'_>) -> ParsedColumn {
             }
             _ => cell.value(cells.data, cells.quote),
         };
+
         let value = std::str::from_utf8(&bytes).ok().and_then(JsonText::parse);
         if value.is_none() {
             failures.set(row);
         }
         texts.append_option(value.map(JsonText::compact));
     }
+
     ParsedColumn {
         array: runi_io::json::from_texts(texts.finish()),
         failures: failures.finish(),

@@ -22,6 +22,7 @@ pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, St
     let mut failures = RowBits::new(cells.rows);
     let unquoted;
     let mut cells = *cells;
+
     if parts.iter().any(|cell| cell.kind().is_csv()) {
         let mut text = Vec::new();
         for (row, cell) in parts
@@ -42,12 +43,14 @@ pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, St
         unquoted = Buffer::from_vec(text);
         cells.data = &unquoted;
     }
+
     let mut brackets = Vec::new();
     if depth(ty) > SHALLOW {
         parts
             .iter()
             .for_each(|cell| find_brackets(*cell, cells.data, &mut brackets));
     }
+
     let owners: Vec<u32> = (0..parts.len() as u32).collect();
     let mut builder = Builder {
         cells,
@@ -55,6 +58,7 @@ pub(crate) fn build(ty: &DataType, cells: &Cells<'_>) -> Result<ParsedColumn, St
         failures,
     };
     let array = builder.parts(ty, &parts, &owners)?;
+
     let failures = builder.failures.finish();
     let array = match &failures {
         Some(failed) => nullif(&array, &BooleanArray::new(failed.clone(), None))
@@ -87,6 +91,7 @@ fn find_brackets(cell: Cell, data: &[u8], found: &mut Vec<(u32, u32)>) {
     if cell.kind() != Kind::Nested {
         return;
     }
+
     let mut open = Vec::new();
     let mut bytes = (cell.start()..).zip(cell.bytes(data));
     while let Some((at, byte)) = bytes.next() {
@@ -183,6 +188,7 @@ impl<'a> Builder<'a> {
     ) -> Result<ArrayRef, StorageError> {
         let (mut items, mut item_owners, mut offsets) = (Vec::new(), Vec::new(), vec![0_i32]);
         let mut nulls = RowBits::new(parts.len());
+
         for (row, (cell, owner)) in parts.iter().zip(owners).enumerate() {
             match self.open(*cell, b'[', *owner) {
                 Some(mut scanner) => scanned(scanner.array(
@@ -197,6 +203,7 @@ impl<'a> Builder<'a> {
             // This cannot overflow, because a piece has fewer than 2^31 bytes.
             offsets.push(items.len() as i32);
         }
+
         let values = self.parts(item.data_type(), &items, &item_owners)?;
         let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
         let list = ListArray::try_new(Arc::clone(item), offsets, values, nulls.nulls());
@@ -217,11 +224,13 @@ impl<'a> Builder<'a> {
         // For each field, the last part that has it, counted from 1.
         let mut last_part = vec![0; fields.len()];
         let (data, quote) = (self.cells.data, self.cells.quote);
+
         for (row, (cell, owner)) in parts.iter().zip(owners).enumerate() {
             let Some(mut scanner) = self.open(*cell, b'{', *owner) else {
                 nulls.set(row);
                 continue;
             };
+
             let (mut next, mut is_ambiguous) = (0, false);
             let mut put = |key: Cell, value: Cell| {
                 let Some(child) = names.find(&key.value(data, quote), next) else {
@@ -235,12 +244,14 @@ impl<'a> Builder<'a> {
                     *slot = value;
                 }
             };
+
             scanned(scanner.object(&mut put, 0))?;
             // Either value of a duplicate key could be the right one.
             if is_ambiguous {
                 self.failures.set(*owner as usize);
             }
         }
+
         let mut arrays = Vec::with_capacity(fields.len());
         for (field, child) in fields.iter().zip(children) {
             arrays.push(self.parts(field.data_type(), &child, owners)?);
@@ -265,17 +276,20 @@ impl<'a> Builder<'a> {
         let [key, value] = fields.as_ref() else {
             return Err(super::unsupported(entries.data_type()));
         };
+
         let (mut keys, mut values, mut entry_owners, mut offsets) =
             (Vec::new(), Vec::new(), Vec::new(), vec![0_i32]);
         let mut nulls = RowBits::new(parts.len());
         let mut seen = HashSet::new();
         let (data, quote) = (self.cells.data, self.cells.quote);
+
         for (row, (cell, owner)) in parts.iter().zip(owners).enumerate() {
             let Some(mut scanner) = self.open(*cell, b'{', *owner) else {
                 nulls.set(row);
                 offsets.push(keys.len() as i32);
                 continue;
             };
+
             seen.clear();
             let mut put = |key: Cell, value: Cell| {
                 if !seen.insert(key.value(data, quote)) {
@@ -288,9 +302,11 @@ impl<'a> Builder<'a> {
                 values.push(value);
                 entry_owners.push(*owner);
             };
+
             scanned(scanner.object(&mut put, 0))?;
             offsets.push(keys.len() as i32);
         }
+
         let keys = self.parts(key.data_type(), &keys, &entry_owners)?;
         let values = self.parts(value.data_type(), &values, &entry_owners)?;
         // Keys that could not be converted are null. A map cannot contain null keys, so remove them. Their rows are failures anyway.
@@ -299,6 +315,7 @@ impl<'a> Builder<'a> {
         } else {
             without_null_keys(&keys, &values, &offsets)?
         };
+
         let failed = || StorageError::engine("cannot build a map column");
         let inner =
             StructArray::try_new(fields.clone(), vec![keys, values], None).map_err(failed())?;

@@ -15,6 +15,7 @@ pub(crate) fn integer<T: TryFrom<i128>>(bytes: &[u8]) -> Option<T> {
     if digits.is_empty() || digits.len() > 20 {
         return None;
     }
+
     let mut value: u64 = 0;
     if digits.len() <= 18 {
         for byte in digits {
@@ -33,6 +34,7 @@ pub(crate) fn integer<T: TryFrom<i128>>(bytes: &[u8]) -> Option<T> {
             value = value.checked_mul(10)?.checked_add(u64::from(digit))?;
         }
     }
+
     let value = i128::from(value);
     T::try_from(if negative { -value } else { value }).ok()
 }
@@ -99,6 +101,7 @@ pub(crate) fn decimal(bytes: &[u8], precision: u8, scale: i8) -> Option<i128> {
                 return slow_decimal(negative, digits, precision, scale);
             }
         }
+
         let fraction = point.map_or(0, |at| digits.len() - at - 1);
         let count = digits.len() - usize::from(point.is_some());
         if count == 0 {
@@ -112,6 +115,7 @@ pub(crate) fn decimal(bytes: &[u8], precision: u8, scale: i8) -> Option<i128> {
             return fits(negative, value, precision);
         }
     }
+
     slow_decimal(negative, digits, precision, scale)
 }
 
@@ -160,6 +164,7 @@ fn split_date(bytes: &[u8]) -> Option<(i32, &[u8])> {
             rest,
         ));
     }
+
     let (sign, digits) = match bytes {
         [b'+', digits @ ..] => (1, digits),
         [b'-', digits @ ..] => (-1, digits),
@@ -175,6 +180,7 @@ fn split_date(bytes: &[u8]) -> Option<(i32, &[u8])> {
     if !(4..=6).contains(&length) {
         return None;
     }
+
     let year = year
         .iter()
         .fold(0, |year, digit| year * 10 + i32::from(digit - b'0'));
@@ -191,6 +197,7 @@ fn clock(bytes: &[u8]) -> Option<(i64, &[u8])> {
         return None;
     };
     let (hour, minute) = (two(&[*h1, *h2])?, two(&[*m1, *m2])?);
+
     let (mut second, mut nanos, mut rest) = (0, 0_i64, rest);
     if let [b':', s1, s2, after @ ..] = rest {
         second = two(&[*s1, *s2])?;
@@ -214,6 +221,7 @@ fn clock(bytes: &[u8]) -> Option<(i64, &[u8])> {
             rest = after;
         }
     }
+
     if hour > 23 || minute > 59 || second > 59 {
         return None;
     }
@@ -285,6 +293,7 @@ pub(crate) fn timestamp(bytes: &[u8], zone: Zone, per_second: i64) -> Option<i64
         _ => return None,
     };
     let rest = rest.strip_prefix(b" ").unwrap_or(rest);
+
     let wall = day * 86_400 + nanos / NANOS;
     let east = match (rest, zone) {
         ([], Zone::None) => 0,
@@ -293,6 +302,7 @@ pub(crate) fn timestamp(bytes: &[u8], zone: Zone, per_second: i64) -> Option<i64
         (text, Zone::None) => offset(text).filter(|east| *east == 0)?,
         (text, _) => offset(text)?,
     };
+
     let unit = NANOS / per_second;
     let fraction = nanos % NANOS;
     if fraction % unit != 0 {
@@ -328,6 +338,7 @@ pub fn scaled_number(text: &str, scale: i32) -> Option<(i128, bool)> {
         _ => (false, digits),
     };
     let (integer, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+
     if integer.is_empty() && fraction.is_empty()
         || !integer
             .bytes()
@@ -336,12 +347,14 @@ pub fn scaled_number(text: &str, scale: i32) -> Option<(i128, bool)> {
     {
         return None;
     }
+
     let mut digits: Vec<u8> = integer
         .bytes()
         .chain(fraction.bytes())
         .filter(|b| *b != b'_')
         .map(|b| b - b'0')
         .collect();
+
     let shift = scale
         .checked_add(exponent)?
         .checked_sub(i32::try_from(fraction.bytes().filter(|b| *b != b'_').count()).ok()?)?;
@@ -355,6 +368,7 @@ pub fn scaled_number(text: &str, scale: i32) -> Option<(i128, bool)> {
         .split_off(digits.len() - cut)
         .iter()
         .all(|digit| *digit == 0);
+
     let mut mantissa = digits.iter().fold(0_i128, |value, digit| {
         value.saturating_mul(10).saturating_add(i128::from(*digit))
     });
@@ -364,6 +378,7 @@ pub fn scaled_number(text: &str, scale: i32) -> Option<(i128, bool)> {
         }
         mantissa = mantissa.saturating_mul(10);
     }
+
     if negative {
         mantissa = -mantissa - i128::from(!exact);
     }
@@ -418,6 +433,7 @@ mod tests {
             ("+1_000", None),
             ("1e", None),
         ];
+
         for (text, value) in cases {
             assert_eq!(decimal(text.as_bytes(), 10, 2), value, "{text}");
         }
@@ -441,6 +457,7 @@ mod tests {
                 "{day}"
             );
         }
+
         for bad in [
             "2023-02-29",
             "2024-13-01",
@@ -484,9 +501,11 @@ mod tests {
             ("-0044-03-15", utc, Some(-63_549_360_000_000_000)),
             ("10000-01-01", utc, None),
         ];
+
         for (text, zone, value) in cases {
             assert_eq!(timestamp(text.as_bytes(), zone, 1_000_000), value, "{text}");
         }
+
         assert_eq!(timestamp(b"1970-01-01T00:00:01", Zone::None, 1), Some(1));
         assert_eq!(time(b"10:00:00.000001"), Some(36_000_000_001));
         assert_eq!(time(b"10:00:00Z"), None);

@@ -33,6 +33,7 @@ pub(crate) fn open(
         delimiter: *delimiter,
         quote: *quote,
     };
+
     let several = files.len() > 1;
     let mut names: Vec<String> = spec
         .contract
@@ -40,6 +41,7 @@ pub(crate) fn open(
         .unwrap_or_default();
     let mut drifts: Vec<Drift> = Vec::new();
     let mut opened = Vec::new();
+
     for file in files {
         let bad = |message: String| spec.bad_input(&file.name, message);
         let head = head(spec, &file, framing, 1)?;
@@ -47,6 +49,7 @@ pub(crate) fn open(
         if *header {
             check_header(first, head.broken, *quote, bad)?;
         }
+
         let format = CsvFormat::new(*delimiter, *quote, nulls);
         let cells = first.map(|record| format.texts(record));
         let in_file = || {
@@ -68,10 +71,12 @@ pub(crate) fn open(
             (Some(_), false) if spec.contract.is_some() => in_file(),
             (Some(cells), false) => (1..=cells.len()).map(|i| format!("column_{i}")).collect(),
         };
+
         check_unique_columns(spec, &file, &columns)?;
         let in_path = path_columns::values(spec, &file, |name| {
             columns.iter().any(|column| column == name)
         });
+
         let mut names_are_data = false;
         let targets: Vec<Option<usize>> = match spec.contract {
             Some(_) if first.is_none() && *header => {
@@ -102,6 +107,7 @@ pub(crate) fn open(
                 (0..columns.len()).map(Some).collect()
             }
         };
+
         let has_one_column = columns.len() == 1;
         if spec.needs(&in_path) {
             let format = format.with_columns(columns, targets, names_are_data, names.len());
@@ -114,6 +120,7 @@ pub(crate) fn open(
             });
         }
     }
+
     let schema = spec
         .contract
         .map_or_else(|| text_schema(&names), contract_schema);
@@ -137,6 +144,7 @@ fn check_header(
                 .to_owned(),
         ));
     }
+
     if let Some(reason) = broken {
         return Err(bad(format!("has a header that {reason}")));
     }
@@ -145,6 +153,7 @@ fn check_header(
     {
         return Err(bad("has a carriage return in its header; if its lines end so, convert them with `tr '\\r' '\\n'`".to_owned()));
     }
+
     Ok(())
 }
 

@@ -119,6 +119,7 @@ impl CsvFormat {
                 each(column, self.bare(data, at, cell_end));
                 cell_end
             };
+
             column += 1;
             if cell_end >= end {
                 return column;
@@ -154,6 +155,7 @@ impl TextFormat for CsvFormat {
         cells.resize(base + self.width, Cell::NULL);
         let row = cells.get_mut(base..).unwrap_or_default();
         let (start, end) = (span.start as usize, span.end as usize);
+
         let has_return = marks.returns && memchr(b'\r', span.slice(data)).is_some();
         let mut bare_return = false;
         let mut put = |column: usize, cell: Cell| {
@@ -166,6 +168,7 @@ impl TextFormat for CsvFormat {
                 *slot = cell;
             }
         };
+
         let found = if marks.quotes && memchr(self.quote, span.slice(data)).is_some() {
             self.quoted(data, start, end, put)
         } else {
@@ -178,6 +181,7 @@ impl TextFormat for CsvFormat {
             put(column, self.bare(data, at, end));
             column + 1
         };
+
         if bare_return {
             return Err(RETURN.to_owned().into());
         }

@@ -49,6 +49,7 @@ impl CsvEncoder {
         let plain_is_bare = !decimal_comma
             && dialect.nulls.iter().all(String::is_empty)
             && !special.iter().any(|special| PLAIN.contains(special));
+
         let buffer = Vec::with_capacity(CHUNK * 2);
         let mut encoder = Self {
             output,
@@ -61,6 +62,7 @@ impl CsvEncoder {
             fields: fields.to_vec(),
             buffer,
         };
+
         if charset.is_some_and(|charset| charset.has_mark) {
             encoder.buffer.extend_from_slice("\u{feff}".as_bytes());
         }
@@ -72,6 +74,7 @@ impl CsvEncoder {
             }
             encoder.buffer.push(b'\n');
         }
+
         Ok(encoder)
     }
 
@@ -106,6 +109,7 @@ impl CsvEncoder {
                 .nulls
                 .iter()
                 .any(|null| null.as_bytes() == text);
+
         if reads_as_null
             || text.iter().any(|byte| {
                 self.is_special
@@ -150,6 +154,7 @@ impl Encoder for CsvEncoder {
             .into_iter()
             .map(for_text)
             .collect::<Result<Vec<_>, _>>()?;
+
         let mut cells = fields
             .iter()
             .zip(&columns)
@@ -159,6 +164,7 @@ impl Encoder for CsvEncoder {
             .iter()
             .map(|column| column.logical_nulls())
             .collect();
+
         let mut text = Vec::new();
         for row in 0..rows {
             for (i, (cells, nulls)) in cells.iter_mut().zip(&nulls).enumerate() {
@@ -167,6 +173,7 @@ impl Encoder for CsvEncoder {
                     self.buffer.extend_from_slice(self.null.as_bytes());
                     continue;
                 }
+
                 let is_bare = self.plain_is_bare && cells.are_plain();
                 text.clear();
                 if !cells.write(row, if is_bare { &mut self.buffer } else { &mut text }) {
@@ -186,11 +193,13 @@ impl Encoder for CsvEncoder {
                     self.write_cell(&text);
                 }
             }
+
             self.buffer.push(b'\n');
             if self.buffer.len() >= CHUNK {
                 self.flush()?;
             }
         }
+
         Ok(())
     }
 

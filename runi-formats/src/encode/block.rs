@@ -148,6 +148,7 @@ mod tests {
             }
         }
         let column: ArrayRef = Arc::new(builder.finish());
+
         let whole = cut(&column, 100);
         assert_eq!(whole.iter().sum::<usize>(), 100);
         assert!(

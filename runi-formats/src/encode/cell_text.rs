@@ -94,6 +94,7 @@ impl<'a> Fast<'a> {
         let numbers = || -> Result<Int64Array, EncodeError> {
             Ok(cast(column, &DataType::Int64)?.as_primitive().clone())
         };
+
         Ok(match column.data_type() {
             DataType::Boolean => Some(Self::Boolean(column.as_boolean())),
             ty if ty.is_integer() && *ty != DataType::UInt64 => Some(Self::Integer(numbers()?)),
@@ -149,6 +150,7 @@ impl<'a> Fast<'a> {
                 return time(value.div_euclid(*per_second), fraction, text, Some(suffix));
             }
         }
+
         true
     }
 }
@@ -191,6 +193,7 @@ fn time(seconds: i64, nanoseconds: i64, text: &mut Vec<u8>, suffix: Option<&[u8]
     let Some(year) = u32::try_from(year).ok().filter(|year| *year < 10_000) else {
         return false;
     };
+
     let ([y1, y2], [y3, y4], [m1, m2], [d1, d2]) = (
         two_digits(year / 100),
         two_digits(year),
@@ -198,6 +201,7 @@ fn time(seconds: i64, nanoseconds: i64, text: &mut Vec<u8>, suffix: Option<&[u8]
         two_digits(day),
     );
     text.extend_from_slice(&[y1, y2, y3, y4, b'-', m1, m2, b'-', d1, d2]);
+
     let Some(suffix) = suffix else { return true };
     let second = seconds.rem_euclid(86_400) as u32;
     let ([h1, h2], [m1, m2], [s1, s2]) = (
@@ -206,6 +210,7 @@ fn time(seconds: i64, nanoseconds: i64, text: &mut Vec<u8>, suffix: Option<&[u8]
         two_digits(second % 60),
     );
     text.extend_from_slice(&[b'T', h1, h2, b':', m1, m2, b':', s1, s2]);
+
     // Three, six or nine digits.
     if nanoseconds > 0 {
         text.push(b'.');
@@ -217,6 +222,7 @@ fn time(seconds: i64, nanoseconds: i64, text: &mut Vec<u8>, suffix: Option<&[u8]
             (rest, unit) = (rest % unit, (unit / 1_000).max(1));
         }
     }
+
     text.extend_from_slice(suffix);
     true
 }

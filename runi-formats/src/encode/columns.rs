@@ -206,6 +206,7 @@ fn conform_column(
             field.name()
         )));
     }
+
     let (wanted, found) = (field.data_type(), column.data_type());
     let unchanged = found == wanted
         || (views
@@ -216,6 +217,7 @@ fn conform_column(
     if unchanged {
         return Ok(Arc::clone(column));
     }
+
     // With `safe`, an invalid cast would silently return null.
     let options = CastOptions {
         safe: false,

@@ -83,6 +83,7 @@ mod tests {
             let column: ArrayRef = Arc::new(
                 TimestampMicrosecondArray::from(vec![Some(micros), None]).with_timezone(zone),
             );
+
             let written = for_text(column).unwrap();
             assert_eq!(array_value_to_string(&written, 0).unwrap(), text);
             assert_eq!(

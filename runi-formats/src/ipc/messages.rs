@@ -29,6 +29,7 @@ pub(crate) fn check_size(bytes: &[u8], body: usize) -> Result<(), ArrowError> {
     let batch = message
         .header_as_record_batch()
         .or_else(|| message.header_as_dictionary_batch()?.data());
+
     // If buffers shared their bytes, these would be checked and copied many times.
     let stored = batch
         .iter()
@@ -41,6 +42,7 @@ pub(crate) fn check_size(bytes: &[u8], body: usize) -> Result<(), ArrowError> {
             "the buffers of a batch overlap".to_owned(),
         ));
     }
+
     let Some(batch) = batch.filter(|batch| batch.compression().is_some()) else {
         return Ok(());
     };
@@ -56,6 +58,7 @@ pub(crate) fn check_size(bytes: &[u8], body: usize) -> Result<(), ArrowError> {
             .first_chunk()
             .map(|length| i64::from_le_bytes(*length))
     };
+
     let size = batch
         .buffers()
         .iter()
@@ -83,6 +86,7 @@ pub(crate) fn next_message(stream: &mut impl Read) -> Result<Option<Buffer>, Arr
         Ok::<_, ArrowError>(stream.by_ref().take(length).read_to_end(bytes)? as u64 == length)
     };
     let incomplete = || ArrowError::IpcError("a message is incomplete".to_owned());
+
     if !read(&mut bytes, 4)? {
         return if bytes.is_empty() {
             Ok(None)
@@ -93,6 +97,7 @@ pub(crate) fn next_message(stream: &mut impl Read) -> Result<Option<Buffer>, Arr
     if bytes == [0xFF; 4] && !read(&mut bytes, 4)? {
         return Err(incomplete());
     }
+
     let length = bytes
         .last_chunk()
         .map_or(0, |length| u32::from_le_bytes(*length));
@@ -102,11 +107,13 @@ pub(crate) fn next_message(stream: &mut impl Read) -> Result<Option<Buffer>, Arr
     if length > MAX_METADATA || !read(&mut bytes, u64::from(length))? {
         return Err(incomplete());
     }
+
     let body = bytes.len();
     let body_length = u64::try_from(message(&bytes)?.bodyLength()).map_err(|_| incomplete())?;
     if !read(&mut bytes, body_length)? {
         return Err(incomplete());
     }
+
     check_size(&bytes, body)?;
     Ok(Some(Buffer::from_vec(bytes)))
 }

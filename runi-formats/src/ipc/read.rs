@@ -45,6 +45,7 @@ pub(crate) fn open(
                 spec.bad_input(&file.name, problem)
             }
         };
+
         let open = file.open()?;
         let (body, schema) = guarded(spec.name, &file.name, || Body::open(&open).map_err(failed))?;
         let Some(layout) = columns.add(&file, &schema)? else {
@@ -57,6 +58,7 @@ pub(crate) fn open(
         });
         opened.push(IpcFile { file, typed, body });
     }
+
     let (schema, drift) = columns.finish()?;
     let bytes = opened.iter().map(|file| file.file.bytes).sum();
     let rows = opened.iter().map(|file| file.body.rows()).sum();
@@ -68,6 +70,7 @@ pub(crate) fn open(
         stream: None,
         read: Vec::new(),
     });
+
     let reader = IpcReader {
         files: opened,
         batch_rows: options.rows_for(&schema),
@@ -104,6 +107,7 @@ impl Body {
         if file.len() < 10 || reader.read_exact(&mut magic).is_err() || magic != MAGIC {
             return Ok((Self::Stream, first_schema(BufReader::new(file.reader()))?));
         }
+
         let mut trailer = [0; 10];
         reader.seek(SeekFrom::End(-10))?;
         reader.read_exact(&mut trailer)?;
@@ -111,6 +115,7 @@ impl Body {
         let mut footer = vec![0; length.min(file.len() as usize)];
         reader.seek(SeekFrom::End(-10 - footer.len() as i64))?;
         reader.read_exact(&mut footer)?;
+
         let invalid = |error: &dyn std::fmt::Display| ArrowError::ParseError(error.to_string());
         let footer = root_as_footer(&footer).map_err(|error| invalid(&error))?;
         let schema = fb_to_schema(
@@ -118,14 +123,17 @@ impl Body {
                 .schema()
                 .ok_or_else(|| invalid(&"the footer has no schema"))?,
         );
+
         let mut decoder = FileDecoder::new(Arc::new(schema.clone()), footer.version());
         for block in footer.dictionaries().iter().flatten() {
             decoder.read_dictionary(block, &read_block(file, block)?)?;
         }
+
         let mut blocks = Vec::new();
         for block in footer.recordBatches().iter().flatten() {
             blocks.push((*block, rows_of(file, block)?));
         }
+
         Ok((
             Self::Blocks {
                 decoder: Arc::new(decoder),

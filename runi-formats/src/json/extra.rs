@@ -55,6 +55,7 @@ impl ExtraKeys {
         if keys.peek().is_none() {
             return Ok(());
         }
+
         let shown = |key: Cow<'_, [u8]>| match self.hides_names {
             true => HIDDEN.to_owned(),
             false => String::from_utf8_lossy(&key).into_owned(),
@@ -66,6 +67,7 @@ impl ExtraKeys {
                 drift: Drift::Extra { column },
             });
         }
+
         if !self.is_full.load(Relaxed) {
             let mut found = runi_model::lock(&self.found);
             found.extend(keys.take(MAX_NAMED).map(shown));

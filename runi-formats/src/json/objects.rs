@@ -28,12 +28,14 @@ pub fn open(
         || infer(&seen),
         |contract| (contract_schema(contract), keys_of(contract)),
     );
+
     let drift = drift::check(
         spec,
         spec.contract
             .map(|contract| differences(contract, &keys, &seen))
             .unwrap_or_default(),
     )?;
+
     keys.ignore_others(&seen.keys);
     let format = JsonFormat::new(
         Arc::new(keys),

@@ -35,6 +35,7 @@ pub(crate) fn open(
     let mut drifts = Vec::new();
     let mut seen = Sample::default();
     let mut needed = Vec::new();
+
     for file in files {
         let (file, head) = first_records(spec, file)?;
         let sample = sample(&head);
@@ -47,6 +48,7 @@ pub(crate) fn open(
                 .filter(|drift| path_columns::remains(drift, &in_path));
             drifts.extend(drift.map(|drift| drift.in_file(several, &file.name)));
         }
+
         for (key, ty) in sample.keys.iter().zip(sample.types) {
             seen.add(key, ty);
         }
@@ -54,12 +56,14 @@ pub(crate) fn open(
             needed.push((file, in_path));
         }
     }
+
     let drift = drift::check(spec, drifts)?;
     let (schema, mut keys) = match (spec.contract, known) {
         (Some(contract), Some(known)) => (contract_schema(contract), known),
         _ => infer(&seen),
     };
     keys.ignore_others(&seen.keys);
+
     let (keys, width) = (Arc::new(keys), schema.fields().len());
     let format = || JsonFormat::new(Arc::clone(&keys), width, spec.contract.map(ExtraKeys::new));
     let file = |(file, in_path)| TextFile {
@@ -90,6 +94,7 @@ fn first_records(spec: &SourceSpec<'_>, file: DataFile) -> Result<(DataFile, Hea
             .map(|span| span.slice(&lines.data).trim_ascii())
             .unwrap_or_default()
     };
+
     let first = line(0);
     let file = match first {
         _ if file.is_document() => file,
@@ -105,6 +110,7 @@ fn first_records(spec: &SourceSpec<'_>, file: DataFile) -> Result<(DataFile, Hea
         }
         _ => return Ok((file, lines)),
     };
+
     let records = head(spec, &file, Framing::Lines, SAMPLE)?;
     Ok((file, records))
 }
@@ -215,6 +221,7 @@ pub(super) fn differences(contract: &Contract, known: &Keys, sample: &Sample) ->
     let mut found = Vec::new();
     let mut extra = Vec::new();
     let mut has_field = vec![false; contract.fields.len()];
+
     for name in sample.keys.iter() {
         match known
             .names
@@ -235,11 +242,13 @@ pub(super) fn differences(contract: &Contract, known: &Keys, sample: &Sample) ->
             }
         }
     }
+
     // Some data sets use values as keys, so an unknown key may be sensitive.
     if !extra.is_empty() && !contract.sensitive_fields().is_empty() {
         extra = vec![HIDDEN.to_owned()];
     }
     found.extend(drift::extra(extra));
+
     // The rules handle single records without the field. If it is missing in 100 records, the file probably has another schema.
     if sample.objects >= SAMPLE {
         let missing = contract
@@ -252,5 +261,6 @@ pub(super) fn differences(contract: &Contract, known: &Keys, sample: &Sample) ->
             required: true,
         }));
     }
+
     found
 }

@@ -166,6 +166,7 @@ impl TextFormat for JsonFormat {
             duplicate: None,
             unknown: Vec::new(),
         };
+
         Scanner::new(data, span.start as usize, span.end as usize).record(&mut row)?;
         if let Some(index) = row.duplicate {
             let is_field = !matches!(self.keys.meanings.get(index), Some(Key::Ignored) | None);
@@ -175,6 +176,7 @@ impl TextFormat for JsonFormat {
                 false => "has a key twice".to_owned(),
             }));
         }
+
         match &self.extra {
             Some(extra) if !row.unknown.is_empty() => {
                 extra.report(row.unknown.iter().map(|key| key.value(data, b'"')))

@@ -65,6 +65,7 @@ pub fn footer(spec: &SourceSpec<'_>, file: &DataFile) -> Result<ArrowReaderMetad
         };
         spec.bad_input(&file.name, problem)
     };
+
     guarded(spec.name, &file.name, || {
         let options = match spec.key {
             Some(key) => ArrowReaderOptions::new()
@@ -75,6 +76,7 @@ pub fn footer(spec: &SourceSpec<'_>, file: &DataFile) -> Result<ArrowReaderMetad
             .and_then(int96::in_microseconds)
             .map_err(bad)?;
         check_columns(spec, file, &metadata)?;
+
         let fields: Vec<Field> = metadata
             .schema()
             .fields()
@@ -128,6 +130,7 @@ fn check_columns(
             return Err(spec.bad_input(&file.name, problem));
         }
     }
+
     Ok(())
 }
 
@@ -260,6 +263,7 @@ impl ParquetReader {
                             as usize,
                     )
                     .max(1);
+
                 let stored = start..start.saturating_add(rows);
                 start = stored.end;
                 let group = Arc::new(RowGroup::new(file, index, stored, most));
@@ -275,6 +279,7 @@ impl ParquetReader {
                 }
             }
         }
+
         let bytes = files.iter().map(|file| file.file.bytes).sum();
         Self {
             pieces,
@@ -314,6 +319,7 @@ impl SourceReader for ParquetReader {
         let Some(TableName { shown, version }) = &self.table else {
             return Ok(files);
         };
+
         // The digest depends only on the content. The names of the files change when a run writes the same rows again.
         let mut digests: Vec<&str> = files.iter().map(|file| file.digest.as_str()).collect();
         digests.sort_unstable();
@@ -322,6 +328,7 @@ impl SourceReader for ParquetReader {
         } else {
             digest(blake3::hash(digests.concat().as_bytes()))
         };
+
         Ok(vec![InputFile {
             path: format!("{shown}@{version}"),
             bytes: self.bytes,

@@ -123,6 +123,7 @@ impl RowGroup {
             None if column.next == 0 => self.open(root)?,
             None => return Err(self.failed("an earlier part of the file could not be read")),
         };
+
         loop {
             let read = reader
                 .next()
@@ -136,6 +137,7 @@ impl RowGroup {
             }) else {
                 return Err(damaged(&self.file.typed.source, &self.file.typed.shown));
             };
+
             let number = column.next;
             column.next += 1;
             if number == batch {
@@ -161,6 +163,7 @@ impl RowGroup {
             .map(|(start, length)| start..start.saturating_add(length))
             .reduce(|all, chunk| all.start.min(chunk.start)..all.end.max(chunk.end))
             .unwrap_or_default();
+
         let part = READ_AHEAD / self.columns.len().max(1) as u64;
         let mut builder = ParquetRecordBatchReaderBuilder::new_with_metadata(
             self.file.file.open_range(bytes, part)?,
@@ -170,6 +173,7 @@ impl RowGroup {
             let kept = BooleanArray::new(self.file.deleted.kept(self.stored.clone()), None);
             builder = builder.with_row_selection(RowSelection::from_filters(&[kept]));
         }
+
         builder
             .with_row_groups(vec![self.index])
             .with_projection(ProjectionMask::roots(metadata.parquet_schema(), [root]))

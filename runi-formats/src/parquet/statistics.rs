@@ -20,6 +20,7 @@ pub fn column_statistics(file: &ArrowReaderMetadata, column: &str) -> Option<Col
     if field.data_type().is_nested() {
         return None;
     }
+
     let converter = StatisticsConverter::try_new(column, file.schema(), file.parquet_schema())
         .ok()?
         .with_missing_null_counts_as_zero(false);
@@ -27,6 +28,7 @@ pub fn column_statistics(file: &ArrowReaderMetadata, column: &str) -> Option<Col
     if nulls.null_count() > 0 {
         return None;
     }
+
     let nulls_total = nulls.values().iter().sum();
     if !has_bounds(field.data_type()) {
         return Some(ColumnStatistics {
@@ -34,6 +36,7 @@ pub fn column_statistics(file: &ArrowReaderMetadata, column: &str) -> Option<Col
             extremes: new_null_array(&DataType::Null, 0),
         });
     }
+
     let (lowest, highest) = (
         converter.row_group_mins(groups.iter()).ok()?,
         converter.row_group_maxes(groups.iter()).ok()?,
@@ -44,6 +47,7 @@ pub fn column_statistics(file: &ArrowReaderMetadata, column: &str) -> Option<Col
             return None;
         }
     }
+
     let extremes = concat(&[lowest.as_ref(), highest.as_ref()]).ok()?;
     Some(ColumnStatistics {
         nulls: nulls_total,

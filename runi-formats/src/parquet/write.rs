@@ -59,11 +59,13 @@ impl ParquetEncoder {
         if let Some(key) = key {
             properties = properties.with_file_encryption_properties(key.encryption()?);
         }
+
         let schema = schema_of(fields, &[]);
         let (writer, factory) = open(output, &schema, properties)?;
         let settings = key
             .is_none()
             .then(|| ColumnSettings::new(writer.schema_descr()));
+
         Ok(Self {
             writer,
             factory,
@@ -101,6 +103,7 @@ impl ParquetEncoder {
                 })
                 .collect();
         }
+
         self.group
             .par_iter_mut()
             .zip(self.schema.fields().par_iter())
@@ -113,6 +116,7 @@ impl ParquetEncoder {
                 }
                 Ok(())
             })?;
+
         self.group_rows += rows;
         let bytes: usize = self
             .group
@@ -130,6 +134,7 @@ impl ParquetEncoder {
         if self.group_rows == 0 {
             return Ok(());
         }
+
         let writers: Vec<ArrowColumnWriter> = std::mem::take(&mut self.group)
             .into_iter()
             .flatten()
@@ -138,6 +143,7 @@ impl ParquetEncoder {
             .into_par_iter()
             .map(ArrowColumnWriter::close)
             .collect::<Result<Vec<_>, _>>()?;
+
         let mut group = self.writer.next_row_group()?;
         for chunk in chunks {
             chunk.append_to_row_group(&mut group)?;
@@ -145,6 +151,7 @@ impl ParquetEncoder {
         let written = group.close()?;
         self.groups += 1;
         self.group_rows = 0;
+
         if let Some(settings) = &mut self.settings
             && settings.learn(self.groups, written.columns())
         {
@@ -207,6 +214,7 @@ fn with_json_types(schema: &SchemaRef) -> Result<SchemaDescriptor, ParquetError>
             .build()
             .map(Arc::new)
     };
+
     let columns = plain
         .root_schema()
         .get_fields()

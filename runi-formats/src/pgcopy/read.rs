@@ -77,6 +77,7 @@ impl Columns {
                 target,
             })
             .collect();
+
         let format = TableRows {
             columns,
             names_are_data: self.names_are_data,
@@ -89,6 +90,7 @@ impl Columns {
             has_one_column: false,
             in_path: PathValues::new(),
         };
+
         let mut reader = TextReader::new(
             spec.name,
             self.schema,
@@ -158,6 +160,7 @@ impl TextFormat for TableRows {
         let base = cells.len();
         cells.resize(base + self.width, Cell::NULL);
         let row = cells.get_mut(base..).unwrap_or_default();
+
         for (value, column) in values(data, span).zip(&self.columns) {
             let Some(value) = value else { continue };
             let is_text = column.encoding == Encoding::Text;
@@ -174,6 +177,7 @@ impl TextFormat for TableRows {
                 );
             }
         }
+
         Ok(())
     }
 

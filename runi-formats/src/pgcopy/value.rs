@@ -285,12 +285,14 @@ impl<'a> Numeric<'a> {
             0xF000 => return "-Infinity".to_owned(),
             _ => return "NaN".to_owned(),
         };
+
         let digit = |exponent: i32| {
             let digit = usize::try_from(self.weight - exponent)
                 .ok()
                 .and_then(|at| self.digits.get(at));
             format!("{:04}", digit.map_or(0, |digit| u16::from_be_bytes(*digit)))
         };
+
         let whole: String = (0..=self.weight).rev().map(digit).collect();
         let whole = if self.weight < 0 {
             ""
@@ -300,6 +302,7 @@ impl<'a> Numeric<'a> {
         let fraction: String = (1..=self.scale.div_ceil(4) as i32)
             .map(|place| digit(-place))
             .collect();
+
         let point = if self.scale > 0 { "." } else { "" };
         format!(
             "{sign}{}{point}{}",

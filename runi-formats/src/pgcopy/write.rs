@@ -84,6 +84,7 @@ impl Encoder for RowEncoder {
             .iter()
             .map(|column| column.logical_nulls())
             .collect();
+
         for row in 0..rows {
             self.buffer.extend_from_slice(&count.to_be_bytes());
             for ((values, nulls), field) in values.iter_mut().zip(&nulls).zip(&fields) {
@@ -100,6 +101,7 @@ impl Encoder for RowEncoder {
                 self.flush()?;
             }
         }
+
         Ok(())
     }
 
@@ -220,6 +222,7 @@ impl<'a> Values<'a> {
                     .for_each(|(to, byte)| *to = byte);
             }
         }
+
         Ok(())
     }
 }
@@ -249,6 +252,7 @@ fn numeric(value: i128, scale: i32, to: &mut Vec<u8>) {
             .for_each(|slot| *slot = digit as u16);
         count += 1;
     };
+
     let partial = scale.rem_euclid(4).unsigned_abs();
     if partial > 0 {
         push(rest % 10_u128.pow(partial) * 10_u128.pow(4 - partial));
@@ -258,11 +262,13 @@ fn numeric(value: i128, scale: i32, to: &mut Vec<u8>) {
         push(rest % 10_000);
         rest /= 10_000;
     }
+
     let mut rest = rest as u64;
     while rest > 0 {
         push((rest % 10_000).into());
         rest /= 10_000;
     }
+
     let weight = count as i32 - 1 - (scale + 3).div_euclid(4);
     to.extend_from_slice(&(8 + 2 * count as u32).to_be_bytes());
     for part in [

@@ -46,6 +46,7 @@ impl Pages {
         let bytes = host.call(call)?;
         let rows = decode(&bytes, used.plugin.limits.memory)
             .map_err(|problem| PluginError::new(&used.plugin, call.name, problem))?;
+
         // Without rows, a plugin may not know its columns.
         if rows.num_rows() > 0 {
             let size = bytes.len() as u64;
@@ -63,6 +64,7 @@ impl Pages {
                 }),
             ));
         }
+
         Ok(rows)
     }
 
@@ -85,6 +87,7 @@ impl Pages {
                 other => other,
             })?,
         };
+
         let reader = Converted {
             source: spec.name.to_owned(),
             rows: source.reader,
@@ -142,6 +145,7 @@ pub(crate) fn open_files(
         self::options(used, []),
     );
     check_reads(spec, used)?;
+
     let (mut pages, mut inputs) = (Pages::new()?, Vec::new());
     for file in files {
         let of_file = |error| match error {
@@ -156,6 +160,7 @@ pub(crate) fn open_files(
                 PluginError::new(&used.plugin, &name, PluginFailure::Memory).into(),
             ));
         }
+
         let mut input = Vec::new();
         file.open()?
             .reader()
@@ -175,6 +180,7 @@ pub(crate) fn open_files(
                 &file.name,
             )
             .map_err(of_file)?;
+
         let read = InputFile {
             path: file.name.to_string(),
             bytes: file.bytes,
@@ -183,6 +189,7 @@ pub(crate) fn open_files(
         };
         inputs.push((read, Some(file)));
     }
+
     Arc::new(pages).open(spec, options, inputs)
 }
 

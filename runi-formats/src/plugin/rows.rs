@@ -64,6 +64,7 @@ pub fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, PluginFailure> {
             "a column with views, a dictionary, runs or a union, and not with a plain layout",
         ));
     }
+
     let batches = read_stream(bytes, memory).ok_or_else(invalid)?;
     let mut size = 0_u64;
     for batch in &batches {
@@ -72,6 +73,7 @@ pub fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, PluginFailure> {
             size = size.saturating_add(values_in(&column.to_data()).saturating_mul(VALUE_BYTES));
         }
     }
+
     if size > memory
         || batches
             .iter()
@@ -82,6 +84,7 @@ pub fn decode(bytes: &[u8], memory: u64) -> Result<RecordBatch, PluginFailure> {
     {
         return Err(PluginFailure::Memory);
     }
+
     match batches.as_slice() {
         [only] => Ok(only.clone()),
         all => concat_batches(&schema, all).map_err(|_| PluginFailure::Memory),
@@ -147,6 +150,7 @@ pub fn conform(
             .unwrap_or("an unknown type");
         return Err(wrong(format!("{what} as {kind}, but declares {declared}")));
     }
+
     let too_large = |_| {
         wrong(format!(
             "{what} with a value that is not a valid {declared}"

@@ -82,6 +82,7 @@ pub fn detect_text(path: &Path) -> Result<DetectedText, StorageError> {
     let mut bytes = Vec::new();
     // The reader of the file reports damaged data later.
     let _ = decompressed(path)?.take(4 << 20).read_to_end(&mut bytes);
+
     let count = |(valid, invalid), chunk: std::str::Utf8Chunk<'_>| {
         (
             valid + chunk.valid().chars().filter(|c| !c.is_ascii()).count(),
@@ -89,6 +90,7 @@ pub fn detect_text(path: &Path) -> Result<DetectedText, StorageError> {
         )
     };
     let (valid, invalid) = bytes.utf8_chunks().fold((0_usize, 0_usize), count);
+
     let encoding = match bytes.as_slice() {
         [0xFF, 0xFE, 0, 0, ..] | [0xEF, 0xBB, 0xBF, ..] => None,
         [0xFF, 0xFE, ..]
@@ -100,6 +102,7 @@ pub fn detect_text(path: &Path) -> Result<DetectedText, StorageError> {
         }
         _ => None,
     };
+
     Ok(DetectedText {
         encoding,
         start: Transcoder::new(encoding.unwrap_or("utf-8")).decode(&bytes, true),

@@ -125,6 +125,7 @@ impl Items {
             .strip_prefix(b"\xEF\xBB\xBF")
             .filter(|_| self.offset == 0)
             .unwrap_or(text);
+
         for byte in text {
             self.offset += 1;
             if let Err(why) = self.step(*byte, out) {
@@ -136,6 +137,7 @@ impl Items {
             }
             self.lines += u64::from(*byte == b'\n');
         }
+
         match self.state {
             _ if !is_last => Ok(()),
             State::Value { .. } if self.open.is_empty() && (self.has_root || !self.has_values) => {
@@ -208,6 +210,7 @@ impl Items {
                 });
             }
         };
+
         Ok(())
     }
 
@@ -234,11 +237,13 @@ impl Items {
         if self.open.is_empty() && !matches!(byte, b'[' | b'{') {
             return Err(JsonTokenError::ExpectedContainer);
         }
+
         let is_root = level == Some(self.root.len());
         let is_item = is_root && self.open.last().is_some_and(|open| open.is_array);
         self.has_root |= is_root;
         // An empty list of pages does not show that the root is wrong.
         self.has_values |= byte != b'[';
+
         match (level, byte) {
             (Some(_), b'[' | b'{') if self.open.len() >= MAX_DEPTH => {
                 return Err(JsonTokenError::TooDeep);
@@ -272,6 +277,7 @@ impl Items {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -289,6 +295,7 @@ impl Items {
             self.state = self.after_value();
             return self.step(byte, out);
         }
+
         match (inside.in_text, byte) {
             (true, b'\n') => return Err(JsonTokenError::UnclosedString),
             (true, _) if inside.is_escaped => inside.is_escaped = false,
@@ -298,11 +305,13 @@ impl Items {
             (false, b']' | b'}') => inside.depth -= 1,
             _ => {}
         }
+
         let is_end = !inside.in_text && inside.depth == 0 && matches!(byte, b'"' | b']' | b'}');
         if inside.is_record && !(is_space && inside.after_space) {
             out.push(if is_space { b' ' } else { byte });
             out.extend(is_end.then_some(b'\n'));
         }
+
         inside.after_space = is_space;
         self.state = if is_end {
             self.after_value()

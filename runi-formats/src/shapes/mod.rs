@@ -54,6 +54,7 @@ pub(crate) fn file_values(shape: &Shape, file: &DataFile) -> PathValues {
             ),
         )
     };
+
     let time = |field: &String| {
         (
             field.clone(),
@@ -61,6 +62,7 @@ pub(crate) fn file_values(shape: &Shape, file: &DataFile) -> PathValues {
                 .map(|time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Secs, true)),
         )
     };
+
     shape
         .filename
         .iter()
@@ -143,12 +145,14 @@ impl Conversion {
         if let Some(transcoder) = &mut self.transcoder {
             bytes = transcoder.decode(&bytes, is_last);
         }
+
         let mut text = bytes.as_slice();
         while self.skip > 0 && !text.is_empty() {
             let end = memchr::memchr(b'\n', text);
             self.skip -= u32::from(end.is_some());
             text = end.and_then(|end| text.get(end + 1..)).unwrap_or_default();
         }
+
         match &mut self.items {
             None => self.ready.extend_from_slice(text),
             Some(items) => items

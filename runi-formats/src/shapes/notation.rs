@@ -23,6 +23,7 @@ pub(crate) fn build(
     if !(notation.is_sheet || ty.is_temporal() || ty.is_numeric() && has_separators) {
         return crate::convert::build(ty, cells);
     }
+
     let zone = if let DataType::Timestamp(_, zone) = ty {
         Zone::from_name(zone.as_deref())
     } else {
@@ -33,6 +34,7 @@ pub(crate) fn build(
         Vec::with_capacity(cells.rows),
         RowBits::new(cells.rows),
     );
+
     for (row, cell) in cells.iter().enumerate() {
         let bytes = cell.value(cells.data, cells.quote);
         let text = String::from_utf8_lossy(&bytes);
@@ -52,6 +54,7 @@ pub(crate) fn build(
             }
             _ => Some(text),
         };
+
         if text.is_none() && cell.kind() != Kind::Null {
             refused.set(row);
         }
@@ -60,6 +63,7 @@ pub(crate) fn build(
             Cell::new(Kind::Bare, data.len() - text.len(), data.len())
         }));
     }
+
     let built = crate::convert::build(
         ty,
         &Cells {
@@ -70,6 +74,7 @@ pub(crate) fn build(
             ..*cells
         },
     )?;
+
     Ok(ParsedColumn {
         failures: built
             .failures
@@ -94,6 +99,7 @@ pub fn number(notation: &Notation, text: &str) -> Option<String> {
         Some('\'') => matches!(c, '\'' | '’'),
         separator => separator == Some(c),
     };
+
     let (whole, fraction) = text
         .split_once(point)
         .map_or((text, None), |(whole, fraction)| (whole, Some(fraction)));
@@ -120,6 +126,7 @@ pub fn number(notation: &Notation, text: &str) -> Option<String> {
             return None;
         }
     }
+
     let mut plain = whole.replace(is_separator, "");
     if plain.contains(other) {
         return None;
@@ -181,6 +188,7 @@ fn typed(notation: &Notation, text: &str) -> Option<String> {
     let mut rest = Some(text).filter(|text| {
         is_typed(notation) && text.starts_with(|c: char| c.is_ascii_alphanumeric())
     })?;
+
     let mut word = || {
         let text = rest.trim_start_matches([' ', '.', '/', '-', ',']);
         let is_number = text.starts_with(|c: char| c.is_ascii_digit());
@@ -198,6 +206,7 @@ fn typed(notation: &Notation, text: &str) -> Option<String> {
             .unwrap_or(after);
         word
     };
+
     let [a, b, c] = [word(), word(), word()];
     let named = |word: &str| {
         word.parse::<Month>()
@@ -212,12 +221,14 @@ fn typed(notation: &Notation, text: &str) -> Option<String> {
         Some(DateOrder::Mdy) => (c, a, b),
         Some(DateOrder::Ymd) | None => return None,
     };
+
     let year = year.parse().ok().filter(|_| year.len() == 4)?;
     let day = NaiveDate::from_ymd_opt(
         year,
         named(month).or_else(|| month.parse().ok())?,
         day.parse().ok()?,
     )?;
+
     match rest.trim_start_matches([' ', '.', ',', 'T']) {
         "" => Some(day.to_string()),
         time => Some(format!("{day}T{}", clock(time)?)),
@@ -249,12 +260,14 @@ fn instant(notation: &Notation, text: &str, zone: Zone) -> Option<String> {
     {
         return None;
     }
+
     let local = DateTime::from_timestamp_nanos(parse::timestamp(
         text.as_bytes(),
         Zone::None,
         parse::NANOS,
     )?)
     .naive_utc();
+
     let chosen = match tz.from_local_datetime(&local) {
         LocalResult::Ambiguous(earlier, later) => match notation.ambiguous? {
             Ambiguous::Earlier => earlier,
@@ -284,6 +297,7 @@ pub fn advice(ty: &DataType, text: &str) -> Option<&'static str> {
             text,
         )
     };
+
     match ty {
         DataType::Date32 | DataType::Timestamp(..)
             if !text

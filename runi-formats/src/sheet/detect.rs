@@ -104,6 +104,7 @@ impl Start {
                 && row.own == self.width
                 && (row.own > first.own || !first.is_text || !row.follows(above))
         };
+
         if !self.is_above_values(at) {
             at = (at + 1..self.rows.len() / 2 + 2)
                 .find(is_better)
@@ -117,6 +118,7 @@ impl Start {
         {
             at -= 1;
         }
+
         Some(match at.checked_sub(1) {
             _ if self.is_pair(at) => (at, 2),
             Some(above) if self.is_pair(above) => (above, 2),
@@ -131,6 +133,7 @@ impl Start {
         else {
             return Vec::new();
         };
+
         let (row, mut remarks) = (first.number + 1, Vec::new());
         if count > 1 {
             remarks.push(format!("the header seems to be in rows {row} and {}; if not, change `range=` and `header=`", row + 1));
@@ -139,6 +142,7 @@ impl Start {
                 "the header seems to be in row {row}; if not, change `range=`"
             ));
         }
+
         let used: BTreeSet<u32> = records
             .iter()
             .flat_map(|record| &record.columns)
@@ -169,6 +173,7 @@ pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, St
         name: name.map(str::to_owned),
         ..Sheet::default()
     };
+
     with_workbook(
         ("sample", &file.name, &sheet),
         text::whole("sample", &file, MAX_FILE + 1)?,
@@ -192,6 +197,7 @@ pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, St
                 }
                 Ok(true)
             })?;
+
             let start = Start {
                 width: rows.iter().map(|row| row.own).max().unwrap_or(0),
                 rows,
@@ -203,6 +209,7 @@ pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, St
             format!("row {} looks like a total, but it is read as a record; end the table with `range=` or `stop_at_empty=true`", row + 1)
         }));
             let mut others = workbook.visible_sheets()?;
+
             // The order of several sheets changes more easily than their names.
             let name = sheet
                 .name
@@ -212,6 +219,7 @@ pub fn detect_sheet(path: &Path, name: Option<&str>) -> Result<DetectedSheet, St
                 name.as_ref()
                     .is_some_and(|name| name.to_lowercase() != other.to_lowercase())
             });
+
             let range = CellRange {
                 first_row: if at > 0 { first_row } else { 0 },
                 ..CellRange::ALL

@@ -102,6 +102,7 @@ impl Problem {
                 )
             }
         };
+
         StorageError::BadShape {
             code: code.id,
             source_name: source.to_owned(),
@@ -144,6 +145,7 @@ pub(crate) fn open(
             .next()
             .is_some_and(|name| name.starts_with("~$"))
     });
+
     let (several, mut drifts, mut opened) = (files.len() > 1, Vec::new(), Vec::new());
     let mut schema = spec.contract.map(contract_schema);
     let is_sensitive = spec.has_sensitive_fields();
@@ -159,6 +161,7 @@ pub(crate) fn open(
                 })
             },
         )?;
+
         let names: Vec<String> = columns.iter().map(|(_, name)| name.clone()).collect();
         check_unique_columns(spec, &file, &names)?;
         let schema = schema.get_or_insert_with(|| text_schema(&names));
@@ -173,6 +176,7 @@ pub(crate) fn open(
             );
             return Err(spec.bad_input(&file.name, message));
         }
+
         let in_path = path_columns::values(spec, &file, |name| {
             names.iter().any(|column| column == name)
         });
@@ -181,6 +185,7 @@ pub(crate) fn open(
             .into_iter()
             .filter(|drift| path_columns::remains(drift, &in_path));
         drifts.extend(drift.map(|drift| drift.in_file(several, &file.name)));
+
         if spec.needs(&in_path) {
             let ty = |field: &Option<usize>| {
                 field
@@ -198,6 +203,7 @@ pub(crate) fn open(
                 first_row,
                 columns,
             };
+
             let (nulls, width) = (sheet.nulls.clone(), schema.fields().len());
             let format = SheetFormat {
                 names,
@@ -216,6 +222,7 @@ pub(crate) fn open(
             });
         }
     }
+
     let (schema, drift) = (
         schema.unwrap_or_else(|| Arc::new(Schema::empty())),
         drift::check(spec, drifts)?,
@@ -312,12 +319,14 @@ impl LineReader for SheetLines {
                     let _ = sender.send(Err(error));
                 }
             };
+
             std::thread::Builder::new()
                 .name("sheet".to_owned())
                 .spawn(convert)
                 .map_err(StorageError::io("read", &**file))?;
             self.parts = Some(receiver);
         }
+
         let Some(Ok(part)) = self.parts.as_ref().map(Receiver::recv) else {
             return Ok(false);
         };

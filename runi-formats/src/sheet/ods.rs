@@ -25,6 +25,7 @@ fn events(
             .map_err(|_| Problem::Damaged)?,
     ));
     reader.config_mut().expand_empty_elements = true;
+
     let (mut buffer, mut depth) = (Vec::new(), 0_i64);
     loop {
         buffer.clear();
@@ -43,6 +44,7 @@ fn events(
             Event::End(_) => depth -= 1,
             _ => {}
         }
+
         if !each(event)? {
             return Ok(false);
         }
@@ -94,6 +96,7 @@ pub(super) fn sheets(archive: &mut Archive) -> Result<Vec<(String, bool)>, Probl
                     .to_owned(),
             )
         };
+
         match element.name().0 {
             "style:style" => style = attribute("style:name")?,
             "style:table-properties" if attribute("table:display")? == "false" => {
@@ -107,6 +110,7 @@ pub(super) fn sheets(archive: &mut Archive) -> Result<Vec<(String, bool)>, Probl
         }
         Ok(true)
     })?;
+
     Ok(sheets)
 }
 
@@ -135,6 +139,7 @@ pub(super) fn cells(
         }
         (Some(table), event) => table.read(event, rows),
     })?;
+
     Ok(has_ended)
 }
 
@@ -237,6 +242,7 @@ impl Table {
         let Some((attributes, paragraphs)) = self.cell.take() else {
             return Ok(());
         };
+
         let first = self.column;
         self.column = first.saturating_add(attributes.count("table:number-columns-repeated")?);
         let Some(value) = value(&attributes, paragraphs.join("\n"))? else {
@@ -246,6 +252,7 @@ impl Table {
             attributes.count("table:number-rows-spanned")? - 1,
             attributes.count("table:number-columns-spanned")? - 1,
         );
+
         for column in first..self.column {
             self.size += value.size();
             if self.size > MAX_ROW {
@@ -272,6 +279,7 @@ impl Table {
         if cells.is_empty() {
             return Ok(true);
         }
+
         self.repeated = self
             .repeated
             .saturating_add(size.saturating_mul((self.repeats as usize).saturating_sub(1)));
@@ -280,6 +288,7 @@ impl Table {
                 "its repeated rows have more than 256 MiB",
             ));
         }
+
         for row in first..self.row {
             for cell in &cells {
                 if !rows.push(
@@ -312,6 +321,7 @@ fn value(attributes: &Attributes, text: String) -> Result<Option<Value>, Problem
     {
         return Ok(Some(Value::Error(text)));
     }
+
     let stored = match ty {
         Some("float" | "percentage" | "currency") => attributes
             .get("office:value")
@@ -327,6 +337,7 @@ fn value(attributes: &Attributes, text: String) -> Result<Option<Value>, Problem
             .map(|value| Some(Value::Boolean(value.eq_ignore_ascii_case("true")))),
         _ => None,
     };
+
     let text = attributes
         .get("office:string-value")
         .filter(|own| !own.is_empty())
@@ -336,6 +347,7 @@ fn value(attributes: &Attributes, text: String) -> Result<Option<Value>, Problem
         || attributes
             .get("table:formula")
             .is_none_or(|formula| formula.contains("\"\""));
+
     Ok(match stored {
         Some(value) => Some(value.ok_or(Problem::Damaged)?),
         None if !text.is_empty() => Some(Value::Text(text)),

@@ -34,6 +34,7 @@ pub(super) fn walk(
         if sheet.range.last_row.is_some_and(|last| number > last) {
             return Ok(false);
         }
+
         areas.retain(|area| area.last_row >= number);
         let is_area = |cell: &&SheetCell| cell.last_row > number || cell.last_column > cell.column;
         let width = |area: &SheetCell| u64::from(area.last_column.saturating_sub(area.column)) + 1;
@@ -47,6 +48,7 @@ pub(super) fn walk(
         {
             return Err(Problem::Damaged);
         }
+
         let mut row: Row<'_> = cells
             .iter()
             .map(|cell| {
@@ -60,6 +62,7 @@ pub(super) fn walk(
                 )
             })
             .collect();
+
         for (area, is_new) in areas
             .iter()
             .map(|area| (area, false))
@@ -82,12 +85,14 @@ pub(super) fn walk(
                 };
             }
         }
+
         row.retain(|column, _| sheet.range.has_column(*column));
         let goes_on = number < sheet.range.first_row
             || row
                 .values()
                 .all(|found| found.is_copy || found.value.is_blank())
             || each(number, &row)?;
+
         areas.extend(cells.iter().filter(|cell| cell.last_row > number).cloned());
         if areas.iter().map(|area| area.value.size()).sum::<usize>() > MAX_ROW {
             Err(LONG_ROW)
@@ -118,6 +123,7 @@ pub(super) fn header(
     let (mut end, mut size) = (None, 0);
     // The words of each column, and whether it has a cell of its own.
     let mut names: BTreeMap<u32, (Vec<String>, bool)> = BTreeMap::new();
+
     walk(workbook, sheet, Merged::Fill, &mut |number, row| {
         if number >= *end.get_or_insert(number + u32::from(sheet.header.max(1))) {
             return Ok(false);
@@ -140,6 +146,7 @@ pub(super) fn header(
         }
         Ok(true)
     })?;
+
     if sheet.header == 0 {
         let first = sheet.range.first_column;
         let fields: Vec<String> = match spec.contract {
@@ -163,6 +170,7 @@ pub(super) fn header(
             first_row: 0,
         });
     }
+
     // A name that is merged over several columns belongs to the first one.
     let columns = names
         .into_iter()
@@ -191,6 +199,7 @@ pub(super) fn lines(
         nulls: &sheet.nulls,
         is_1904: workbook.is_1904(),
     };
+
     let (mut part, mut lines, mut last_row) = (Vec::new(), 0_u32, 0_u32);
     walk(workbook, sheet, sheet.merged, &mut |number, row| {
         let has_value = |(column, _): &(u32, DataType)| {
@@ -203,12 +212,14 @@ pub(super) fn lines(
         if sheet.stop_at_empty && lines > 0 && number - 1 > last_row {
             return Ok(false);
         }
+
         last_row = row
             .values()
             .map(|found| found.last_row)
             .fold(number, u32::max);
         part.resize(part.len() + (number - lines) as usize, b'\n');
         lines = number + 1;
+
         let start = part.len();
         for (at, (column, ty)) in columns.iter().enumerate() {
             part.extend((at > 0).then_some(b'\t'));
@@ -231,9 +242,11 @@ pub(super) fn lines(
                 return Err(LONG_ROW);
             }
         }
+
         part.push(b'\n');
         Ok(part.len() < PART || send(std::mem::take(&mut part)))
     })?;
+
     send(part);
     Ok(())
 }

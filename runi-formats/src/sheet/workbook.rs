@@ -65,6 +65,7 @@ impl Workbook {
                 },
             ));
         }
+
         let mut archive =
             ZipArchive::new(Cursor::new(bytes.clone())).map_err(|_| Problem::Damaged)?;
         let survey = survey(&mut archive, bytes.len() as u64)?;
@@ -150,6 +151,7 @@ impl Workbook {
                 sheets.into_iter().map(|(name, _)| name).collect(),
             ));
         };
+
         let mut rows = Rows {
             each,
             number: 0,
@@ -161,6 +163,7 @@ impl Workbook {
             Self::Xls(workbook) => xls_cells(workbook, name, &mut rows)?,
             Self::Ods(archive) => ods::cells(archive, name, &mut rows)?,
         };
+
         if has_ended {
             rows.flush().map(drop)
         } else {
@@ -174,11 +177,13 @@ fn survey(archive: &mut Archive, stored: u64) -> Result<Survey, Problem> {
     const STEP: u64 = 1 << 18;
     /// Longer than the words that are searched, which may cross the end of a step.
     const OVERLAP: usize = 32;
+
     let (mut survey, mut total) = (Survey::default(), 0);
     for at in 0..archive.len() {
         if archive.by_index_raw(at).is_ok_and(|part| part.encrypted()) {
             return Err(Problem::Password);
         }
+
         let mut part = archive.by_index(at).map_err(|_| Problem::Damaged)?;
         let name = String::from_utf8_lossy(part.name_raw()).to_ascii_lowercase();
         let (mut bytes, mut size) = (Vec::new(), 0);
@@ -201,6 +206,7 @@ fn survey(archive: &mut Archive, stored: u64) -> Result<Survey, Problem> {
                     "its texts or its styles have more than 512 MiB",
                 ));
             }
+
             let has = |word: &str| memmem::find(&bytes, word.as_bytes()).is_some();
             survey.has_merged_cells |= has("mergeCell");
             survey.is_not_calculated |=
@@ -212,6 +218,7 @@ fn survey(archive: &mut Archive, stored: u64) -> Result<Survey, Problem> {
             bytes.drain(..bytes.len() - OVERLAP);
         }
     }
+
     Ok(survey)
 }
 
@@ -314,6 +321,7 @@ fn xlsx_cells(
             .worksheet_cells_reader(name)
             .map_err(|_| Problem::Damaged)?,
     );
+
     while let Some(cell) = cells
         .next_cell_with_formula_metadata()
         .map_err(|_| Problem::Damaged)?
@@ -328,12 +336,14 @@ fn xlsx_cells(
         } else {
             value(data)
         };
+
         if let Some(value) = value
             && !rows.push(cell.pos.0, areas.cell(cell.pos, value))?
         {
             return Ok(false);
         }
     }
+
     Ok(true)
 }
 
@@ -354,6 +364,7 @@ fn xls_cells(
     let formulas = workbook
         .worksheet_formula(name)
         .map_err(|_| Problem::Damaged)?;
+
     let (top, left) = cells.start().unwrap_or_default();
     let cells = || {
         cells
@@ -366,9 +377,11 @@ fn xls_cells(
             .filter(|formula| !formula.is_empty())
     };
     let is_empty = |data: &Data| matches!(data, Data::String(text) if text.is_empty());
+
     // This format cannot leave the value out, so programs that do not calculate store the empty text for each formula.
     let is_calculated =
         cells().any(|(position, data)| formula(position).is_some() && !is_empty(data));
+
     for (position, data) in cells() {
         let has_no_value = !is_calculated
             && is_empty(data)
@@ -384,5 +397,6 @@ fn xls_cells(
             return Ok(false);
         }
     }
+
     Ok(true)
 }

@@ -83,6 +83,7 @@ impl<F: TextFormat> Piece for TextBatches<F> {
         if spans.is_empty() {
             return Ok(None);
         }
+
         self.next += spans.len();
         cells.clear();
         cells.reserve(spans.len() * width);
@@ -92,6 +93,7 @@ impl<F: TextFormat> Piece for TextBatches<F> {
             .unwrap_or_default()
             .iter()
             .peekable();
+
         let (mut malformed, mut rejected) = (Vec::new(), Vec::new());
         for (record, span) in (first..).zip(spans) {
             let refusal = match broken.next_if(|broken| broken.record == record) {
@@ -116,6 +118,7 @@ impl<F: TextFormat> Piece for TextBatches<F> {
             rejected.push(record as u32);
             cells.truncate((record + 1 - first - rejected.len()) * width);
         }
+
         let (rows, failures) = piece.batch(first, spans.len(), &rejected, cells)?;
         Ok(Some(Decoded {
             rows,
@@ -147,6 +150,7 @@ impl<F: TextFormat> TextPiece<F> {
         let schema = &self.shared.schema;
         let rows = records - malformed.len();
         let (data, quote) = (Buffer::from(self.data.clone()), self.file.format.quote());
+
         let mut arrays = Vec::with_capacity(schema.fields().len());
         let mut failures = Vec::new();
         for (column, field) in schema.fields().iter().enumerate() {
@@ -171,6 +175,7 @@ impl<F: TextFormat> TextPiece<F> {
             arrays.push(built.array);
             failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
         }
+
         let batch = batch_of(Arc::clone(schema), arrays, rows).map_err(StorageError::engine(
             format!("cannot build a batch of source `{}`", self.shared.source),
         ))?;
@@ -180,6 +185,7 @@ impl<F: TextFormat> TextPiece<F> {
                 .filter(|record| malformed.next_if_eq(record).is_none())
                 .collect()
         });
+
         let raw = TextRecords {
             piece: Arc::clone(self),
             first,

@@ -153,6 +153,7 @@ impl Framer {
         if self.framing == Framing::Lengths {
             return by_length(data, from);
         }
+
         let mut framed = Framed {
             empty_lines: self.empty_lines,
             ..Framed::default()
@@ -168,6 +169,7 @@ impl Framer {
                 None => start = data.len(),
             }
         }
+
         match self.framing {
             Framing::Quoted { delimiter, quote }
                 if memchr(quote, data.get(start..).unwrap_or_default()).is_some() =>
@@ -187,6 +189,7 @@ impl Framer {
                 }
             }
         }
+
         if start < data.len() {
             if eof {
                 framed.push(data, start, data.len());
@@ -197,10 +200,12 @@ impl Framer {
                 start = data.len();
             }
         }
+
         if self.at_header {
             framed.skip_empty_start();
             self.at_header = framed.records.is_empty();
         }
+
         framed.consumed = start;
         self.passed += start;
         framed
@@ -228,6 +233,7 @@ impl Framer {
                 end
             }
         };
+
         while let Some(hit) = memchr2(quote, b'\n', data.get(at..).unwrap_or_default()) {
             let hit = at + hit;
             if data.get(hit) == Some(&b'\n') {
@@ -236,11 +242,13 @@ impl Framer {
                 at = start;
                 continue;
             }
+
             let opens = hit == start || data.get(hit.wrapping_sub(1)) == Some(&delimiter);
             if !opens {
                 at = hit + 1;
                 continue;
             }
+
             let may_rescan = self.rescanned <= (self.passed + start).max(MAX_RESCANNED);
             let limit = if may_rescan {
                 data.len()
@@ -256,6 +264,7 @@ impl Framer {
                 complete,
             );
             let scanned = closed.as_ref().map_or(limit, |closed| closed.at);
+
             let reason = match closed {
                 _ if scanned - start > MAX_RECORD => TOO_LONG,
                 Some(Closed {
@@ -268,6 +277,7 @@ impl Framer {
                 None if complete => UNCLOSED,
                 None => return start,
             };
+
             let Some(end) = line_end(start) else {
                 if !eof && reason != TOO_LONG {
                     return start;
@@ -276,6 +286,7 @@ impl Framer {
                 self.skipping = !eof;
                 return data.len();
             };
+
             self.rescanned += scanned.min(start + MAX_RECORD).saturating_sub(end);
             // The quote that seems to close the cell may belong to a cell of another line.
             framed.push_broken(
@@ -291,6 +302,7 @@ impl Framer {
             start = end + 1;
             at = start;
         }
+
         start
     }
 }
@@ -339,6 +351,7 @@ fn closing(data: &[u8], from: usize, delimiter: u8, quote: u8, complete: bool) -
                 ends_cell: true,
             });
         }
+
         while let Some(after) = rest.strip_prefix(b"\r") {
             rest = after;
         }

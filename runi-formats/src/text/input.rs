@@ -138,6 +138,7 @@ impl Input {
             done: Arc::clone(done),
         };
         let buffered = |reader| BufReader::with_capacity(COMPRESSED_BUFFER, reader);
+
         let decoder = match file.compression {
             // An empty file is not valid gzip or zstd, but simply has no records.
             _ if file.bytes == 0 => Decoder::Plain(reader),
@@ -165,6 +166,7 @@ impl Input {
             }
             Compression::Auto | Compression::None => Decoder::Plain(reader),
         };
+
         Ok(Self {
             decoder,
             conversion: Conversion::of(source, file),

@@ -182,6 +182,7 @@ impl<F: TextFormat> TextReader<F> {
             batch_rows: options.rows_for(&schema),
             schema,
         };
+
         Self {
             total: files.iter().map(|file| file.file.bytes).sum(),
             files: files.into_iter().map(Arc::new).collect(),
@@ -253,6 +254,7 @@ impl<F: TextFormat> TextReader<F> {
             if framed.consumed == 0 && !eof {
                 continue;
             }
+
             current.at_start = false;
             let lines_before = current.lines;
             current.lines += framed.lines;
@@ -265,6 +267,7 @@ impl<F: TextFormat> TextReader<F> {
                     is_row
                 });
             }
+
             let records_before = current.records;
             current.records += framed.records.len() as u64;
             let rest = data.get(framed.consumed..).unwrap_or_default();
@@ -274,10 +277,12 @@ impl<F: TextFormat> TextReader<F> {
                 rest.len() + self.chunk_bytes
             });
             incomplete.extend_from_slice(rest);
+
             if framed.records.is_empty() && !eof {
                 data = incomplete;
                 continue;
             }
+
             current.incomplete = incomplete;
             data.truncate(framed.consumed);
             let piece = (!framed.records.is_empty()).then(|| TextPiece {
@@ -385,6 +390,7 @@ pub(crate) fn head(
 ) -> Result<Head, StorageError> {
     const STEP: usize = 1 << 16;
     const ENOUGH: usize = 1 << 20;
+
     let mut input = Input::open(&spec.name.into(), file, &Arc::new(AtomicU64::new(0)))?;
     let mut data = Vec::new();
     loop {
@@ -393,6 +399,7 @@ pub(crate) fn head(
         if let Some(problem) = explain(spec, file.compression, &data) {
             return Err(spec.bad_input(&file.name, problem));
         }
+
         let from = bom(&data, eof).unwrap_or(0);
         let framed = Framer::new(framing).frame(&data, from, eof);
         if eof

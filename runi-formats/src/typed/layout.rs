@@ -62,6 +62,7 @@ impl Layout {
             .filter_map(|name| find(name))
             .collect();
         roots.sort_unstable();
+
         let origin = |(name, field): (&Option<String>, &Arc<Field>)| {
             let Some(name) = name else {
                 return Ok(ColumnSource::Nothing);
@@ -84,6 +85,7 @@ impl Layout {
                     Constant::new(field.data_type(), text.as_deref()).map(ColumnSource::Constant)
                 })
         };
+
         let origins = fields
             .columns
             .iter()
@@ -113,6 +115,7 @@ impl Layout {
         let rows = read.num_rows();
         let mut failures = Vec::new();
         let mut arrays = Vec::with_capacity(self.origins.len());
+
         for (column, (origin, field)) in self.origins.iter().zip(self.schema.fields()).enumerate() {
             let built = match origin {
                 ColumnSource::Column(index) => {
@@ -128,6 +131,7 @@ impl Layout {
             arrays.push(built.array);
             failures.extend(built.failures.map(|rows| CellFailures { column, rows }));
         }
+
         let batch = batch_of(Arc::clone(&self.schema), arrays, rows).map_err(cast_error())?;
         Ok((batch, failures))
     }
@@ -147,6 +151,7 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> 
         data.extend_from_slice(text.as_bytes());
         Cell::new(Kind::Bare, data.len() - text.len(), data.len())
     };
+
     let cells: Vec<Cell> = texts
         .as_string_view()
         .iter()
@@ -155,6 +160,7 @@ fn parse(texts: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, StorageError> 
                 .map_or(Cell::NULL, &mut cell)
         })
         .collect();
+
     crate::convert::build(
         ty,
         &Cells {
@@ -176,6 +182,7 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, Storag
             failures: None,
         });
     }
+
     if json::has_json(ty) {
         let ParsedColumn {
             array: texts,
@@ -193,6 +200,7 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, Storag
             ),
         );
     }
+
     let column = &parts::aligned(column, ty).map_err(cast_error())?;
     let out = cast(column, ty).map_err(cast_error())?;
     let (before, after) = (column.logical_nulls(), out.logical_nulls());
@@ -201,6 +209,7 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, Storag
         (None, Some(after)) => Some(!after.inner()),
         (Some(before), Some(after)) => Some(&!after.inner() & before.inner()),
     };
+
     // Arrow truncates decimals and fractions of seconds. To detect this, cast the result back and compare. Intervals cannot be cast back.
     if column.data_type().is_primitive()
         && ty.is_primitive()
@@ -210,6 +219,7 @@ fn cast_exactly(column: &ArrayRef, ty: &DataType) -> Result<ParsedColumn, Storag
         let cut = distinct(&back, column).map_err(cast_error())?;
         lost = Some(lost.map_or_else(|| cut.values().clone(), |lost| &lost | cut.values()));
     }
+
     without(out, lost)
 }
 

@@ -66,6 +66,7 @@ impl<'a> Columns<'a> {
             None => columns,
         };
         let (fields, drift) = Fields::new(self.spec, &file.name, with_constants)?;
+
         // The pages of a connector have the same name.
         let is_named = self.files > 1 && self.spec.location.plugin_connector().is_none();
         self.drift.extend(
@@ -73,6 +74,7 @@ impl<'a> Columns<'a> {
                 .into_iter()
                 .map(|drift| drift.in_file(is_named, &file.name)),
         );
+
         let (name, expected) = self
             .first
             .get_or_insert_with(|| (Arc::clone(&file.name), Arc::clone(&fields.schema)));
@@ -81,6 +83,7 @@ impl<'a> Columns<'a> {
                 .spec
                 .bad_input(&file.name, format!("has different columns than `{name}`")));
         }
+
         if self.spec.needs(&constants) {
             Layout::new(&fields, columns, &constants)
                 .map(|layout| Some(layout.with_cells(file_cells(file, &constants))))
@@ -134,6 +137,7 @@ impl Fields {
         {
             return Err(bad(format!("has the column `{}` twice", duplicate.name())));
         }
+
         let Some(contract) = spec.contract else {
             let field = |field: &Arc<Field>| {
                 let ty =
@@ -164,6 +168,7 @@ impl Fields {
                 Vec::new(),
             ));
         };
+
         let names: Vec<String> = source
             .fields()
             .iter()
@@ -172,6 +177,7 @@ impl Fields {
         let matched = ColumnMatch::by_name(contract, &names);
         let schema = contract_schema(contract);
         let (targets, mut drift) = (matched.read_fields(contract), matched.drift);
+
         let mut columns = vec![None; contract.fields.len()];
         for (column, target) in source.fields().iter().zip(targets) {
             let Some(index) = target else { continue };
@@ -186,6 +192,7 @@ impl Fields {
             {
                 drift.extend(retyped(contract, index, column));
             }
+
             if !can_cast_types(&parts::by_name(column.data_type(), wanted), wanted) {
                 let declared = schema.field(index).name();
                 return Err(bad(format!(
@@ -198,6 +205,7 @@ impl Fields {
                 *slot = Some(column.name().clone());
             }
         }
+
         Ok((
             Self {
                 schema,

@@ -73,6 +73,7 @@ pub(super) fn aligned(column: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, 
     if *column.data_type() == ty {
         return Ok(Arc::clone(column));
     }
+
     Ok(match (column.data_type(), &ty) {
         (DataType::Struct(_), DataType::Struct(fields)) => {
             let own = column.as_struct();

@@ -67,6 +67,7 @@ fn widen(values: &ArrayRef, wide: &ArrowType) -> Result<ArrayRef> {
             )
         }
     };
+
     Ok(widened)
 }
 
@@ -106,6 +107,7 @@ impl Exact {
         let Some(wide) = wider(field.data_type(), self.inner.name()) else {
             return Ok((create(args)?, None));
         };
+
         let fields = [Arc::new(
             field.as_ref().clone().with_data_type(wide.clone()),
         )];
@@ -115,6 +117,7 @@ impl Exact {
                 .clone()
                 .with_data_type(self.inner.return_type(std::slice::from_ref(&wide))?),
         );
+
         let created = create(AccumulatorArgs {
             return_field,
             expr_fields: &fields,

@@ -50,12 +50,14 @@ fn call_can_fail(function: &ScalarFunction, schema: &DFSchema) -> bool {
     if let Some(json) = json::Function::of(&function.func) {
         return json.can_fail(&function.args, |arg| arg.get_type(schema).ok());
     }
+
     let is_type = |matches: fn(&ArrowType) -> bool| {
         function
             .args
             .first()
             .is_none_or(|first| first.get_type(schema).is_ok_and(|ty| matches(&ty)))
     };
+
     match function.name() {
         "sqrt" => true,
         // The least integer has no positive counterpart.
@@ -94,6 +96,7 @@ fn cast_can_fail(inner: &Expr, to: &ArrowType, schema: &DFSchema) -> bool {
     let (Some(from), Some(to)) = (from_arrow(&from), from_arrow(to)) else {
         return true;
     };
+
     let never_fails = match (&from, &to) {
         (_, DataType::String) => !matches!(from, DataType::Binary),
         (DataType::Boolean, to) => to.is_numeric(),
@@ -105,6 +108,7 @@ fn cast_can_fail(inner: &Expr, to: &ArrowType, schema: &DFSchema) -> bool {
         (DataType::Date, DataType::Timestamp { unit, .. }) => *unit <= TimeUnit::Microsecond,
         _ => false,
     };
+
     let is_narrower = matches!(
         to,
         DataType::Timestamp {
@@ -124,6 +128,7 @@ fn operator_can_fail(binary: &BinaryExpr, schema: &DFSchema) -> bool {
     else {
         return false;
     };
+
     let result = || BinaryTypeCoercer::new(&left, &binary.op, &right).get_result_type();
     let is_exact = || {
         result().is_ok_and(|ty| {
@@ -131,6 +136,7 @@ fn operator_can_fail(binary: &BinaryExpr, schema: &DFSchema) -> bool {
                 || matches!(ty, ArrowType::Decimal128(38, _) | ArrowType::Decimal256(..))
         })
     };
+
     match binary.op {
         RegexMatch | RegexIMatch | RegexNotMatch | RegexNotIMatch => !is_accepted(&binary.right),
         Plus | Minus if left.is_temporal() && right.is_temporal() => {

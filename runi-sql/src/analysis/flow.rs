@@ -36,6 +36,7 @@ pub(crate) fn flow(
             "write the rows to a table, and do this in a scenario that reads it",
         )
     })?;
+
     let mut analysis = Analysis {
         views,
         window,
@@ -52,6 +53,7 @@ pub(crate) fn flow(
                 .collect(),
         ),
     };
+
     Ok(QueryFlow {
         flow,
         joined: analysis.joined,
@@ -169,10 +171,12 @@ impl Analysis<'_> {
             RelationKind::Sort(input, keys) => (input, keys.iter().map(|key| &key.value).collect()),
             RelationKind::Limit(input, ..) | RelationKind::Distinct(input) => (input, Vec::new()),
         };
+
         self.subqueries(scalars)?;
         let Some(mut roles) = self.input(input)? else {
             return Ok(Rows::Table);
         };
+
         match &relation.kind {
             RelationKind::Project(_, values) => {
                 roles = values.iter().map(|value| role(&roles, value)).collect()
@@ -207,6 +211,7 @@ impl Analysis<'_> {
             }
             _ => {}
         }
+
         roles.resize(relation.columns.len(), None);
         Ok(Rows::Stream(roles))
     }
@@ -240,11 +245,13 @@ impl Analysis<'_> {
         let RelationKind::Join(left, kind, right, on) = &join.kind else {
             return self.rows(join);
         };
+
         let mut conditions = Vec::new();
         on.iter()
             .chain(filter)
             .for_each(|condition| conjuncts(condition, &mut conditions));
         self.subqueries(conditions.iter().copied())?;
+
         let (width, sides) = (left.columns.len(), [self.rows(left)?, self.rows(right)?]);
         let of_side = |side: &Rows, width: usize| {
             if let Rows::Stream(roles) = side {
@@ -258,9 +265,11 @@ impl Analysis<'_> {
             of_side(&sides[1], right.columns.len()),
         ]
         .concat();
+
         // Whether the rows of a side are returned if they have no partner, or only once if they have several.
         let keeps_left = !matches!(kind, JoinKind::Inner | JoinKind::Right);
         let keeps_right = matches!(kind, JoinKind::Right | JoinKind::Full);
+
         match &sides {
             [Rows::Table, Rows::Table] => return Ok(Rows::Table),
             [Rows::Stream(_), Rows::Partner(view)] if !keeps_right => {
@@ -297,6 +306,7 @@ impl Analysis<'_> {
                 ));
             }
         }
+
         // A side that may be missing has nulls, which all windows share.
         let may_be_null = |at: usize| if at < width { keeps_right } else { keeps_left };
         roles
@@ -323,6 +333,7 @@ impl Analysis<'_> {
                 "use a tumbling or a sliding window",
             ));
         }
+
         let at_most: Vec<_> = conditions
             .iter()
             .flat_map(|condition| at_most(condition))
@@ -335,11 +346,13 @@ impl Analysis<'_> {
                 .flatten()
                 .filter(|role| !matches!(role, Role::By(_)))
         };
+
         let schema = self
             .views
             .iter()
             .find(|(name, ..)| name == view)
             .map(|(_, schema, _)| schema);
+
         for (at, (name, _)) in (first..).zip(&partner.columns) {
             let lower = at_most
                 .iter()
@@ -355,6 +368,7 @@ impl Analysis<'_> {
                         .saturating_add(i64::from(own(*of) == Some(Role::End)))
                 })
                 .min();
+
             let Some((from, to)) = from.zip(to) else {
                 continue;
             };
@@ -367,6 +381,7 @@ impl Analysis<'_> {
                     format!("add `@required` to `{name}` in the contract"),
                 ));
             }
+
             self.joined.push((
                 view.to_owned(),
                 EventTime {
@@ -377,6 +392,7 @@ impl Analysis<'_> {
             ));
             return Ok(());
         }
+
         Err(unjoined(view))
     }
 
@@ -417,6 +433,7 @@ impl Analysis<'_> {
                     );
                 }
             }
+
             if let ScalarKind::Exists(query)
             | ScalarKind::Subquery(query)
             | ScalarKind::In(_, query) = &scalar.kind
@@ -428,6 +445,7 @@ impl Analysis<'_> {
                 ));
             }
         }
+
         Ok(())
     }
 }
@@ -463,6 +481,7 @@ fn shifted(scalar: &Scalar) -> Option<(usize, i64)> {
     let DataType::Timestamp { unit, zone } = &scalar.ty else {
         return None;
     };
+
     let digits = |unit: &TimeUnit| {
         [
             TimeUnit::Second,
@@ -473,6 +492,7 @@ fn shifted(scalar: &Scalar) -> Option<(usize, i64)> {
         .take_while(|own| *own != unit)
         .count()
     };
+
     match &scalar.kind {
         ScalarKind::Cast(value) => {
             let is_exact = matches!(&value.ty, DataType::Timestamp { unit: from, zone: own } if own == zone && digits(from) <= digits(unit));
@@ -490,6 +510,7 @@ fn shifted(scalar: &Scalar) -> Option<(usize, i64)> {
             let &[0, days, micros] = parts.as_slice() else {
                 return None;
             };
+
             let length = days.checked_mul(86_400_000_000)?.checked_add(micros)?;
             let is_exact = (days == 0 || zone.as_deref().is_none_or(|zone| zone == "UTC"))
                 && length % [1_000_000, 1_000, 1, 1].get(digits(unit))? == 0;

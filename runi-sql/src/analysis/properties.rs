@@ -53,6 +53,7 @@ impl ExprProperties {
             }
             _ => {}
         }
+
         if can_fail(expr, schema) {
             self.fallible.get_or_insert_with(|| display(expr));
             self.fails_with.extend(

@@ -34,6 +34,7 @@ pub(crate) fn type_assertion(
 ) -> Result<(), Vec<SqlError>> {
     let text = SqlText::new(sql, &Bindings::new())?;
     let (expr, calls) = insert_counts(&text, &engine.functions, &|_, _| Some(0))?;
+
     let mut errors = Vec::new();
     for (kind, name, range) in calls {
         // `rows` also accepts a source. It counts the valid rows.
@@ -56,9 +57,11 @@ pub(crate) fn type_assertion(
             });
         }
     }
+
     if !errors.is_empty() {
         return Err(errors);
     }
+
     let schema = DFSchema::empty();
     let ty = plan_expr(engine, expr, &schema).and_then(|expr| expr.get_type(&schema));
     let ty = from_arrow(&ty.map_err(|error| convert(&error, &text, KnownNames::default()))?)
@@ -66,6 +69,7 @@ pub(crate) fn type_assertion(
     if matches!(ty, DataType::Boolean | DataType::Null) {
         return Ok(());
     }
+
     let message = format!("an assertion must be `boolean`, but this is `{ty}`");
     Err(vec![SqlError {
         kind: SqlErrorKind::Type,
@@ -91,9 +95,11 @@ pub fn eval_assertion(
             .map(|error| error.message.clone())
             .unwrap_or_default(),
     };
+
     let text = SqlText::new(sql, &Bindings::new()).map_err(failed)?;
     let engine = DataFusionEngine::shared();
     let (expr, _) = insert_counts(&text, &engine.functions, count).map_err(failed)?;
+
     let schema = Arc::new(Schema::empty());
     let compiled = compile(
         engine,
@@ -103,6 +109,7 @@ pub fn eval_assertion(
         &RunClock::now().into(),
         None,
     )?;
+
     let one_row = RecordBatch::try_new_with_options(
         schema,
         Vec::new(),
@@ -188,6 +195,7 @@ impl VisitorMut for CallVisitor<'_> {
             }
             return ControlFlow::Continue(());
         }
+
         let range = self.text.known_range(expr.span());
         let Some(name) = single_name(function) else {
             let help = format!("write the name of a source or step, such as `{kind}(trades)`");
@@ -198,6 +206,7 @@ impl VisitorMut for CallVisitor<'_> {
             ));
             return ControlFlow::Continue(());
         };
+
         match (self.count)(&kind, &name.value) {
             Some(count) => {
                 self.calls
@@ -214,6 +223,7 @@ impl VisitorMut for CallVisitor<'_> {
                 help: None,
             }),
         }
+
         ControlFlow::Continue(())
     }
 }

@@ -36,6 +36,7 @@ fn comparison(expr: &Expr) -> Option<Comparison> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else {
         return None;
     };
+
     let operator = match op {
         Operator::Eq => Comparator::Equal,
         Operator::Lt => Comparator::Less,
@@ -44,11 +45,13 @@ fn comparison(expr: &Expr) -> Option<Comparison> {
         Operator::GtEq => Comparator::GreaterOrEqual,
         _ => return None,
     };
+
     let (column, value, operator) = match (&**left, &**right) {
         (Expr::Column(column), Expr::Literal(value, _)) => (column, value, operator),
         (Expr::Literal(value, _), Expr::Column(column)) => (column, value, operator.swapped()),
         _ => return None,
     };
+
     let value = value
         .to_array()
         .ok()

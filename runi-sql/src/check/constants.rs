@@ -44,6 +44,7 @@ pub(crate) fn find_failing_constants(
     if find_constants(expr, &mut constants) {
         constants = vec![expr];
     }
+
     let mut test = |written: &Expr, computed: &Expr, help: &str| {
         let Err(error) = compute(computed, options) else {
             return;
@@ -55,6 +56,7 @@ pub(crate) fn find_failing_constants(
         ) {
             return;
         }
+
         let range = match written {
             Expr::ScalarFunction(function) => text.find_word(function.name()),
             _ => None,
@@ -72,6 +74,7 @@ pub(crate) fn find_failing_constants(
             errors.push(error);
         }
     };
+
     for constant in constants
         .into_iter()
         .filter(|constant| !is_literal(constant))
@@ -82,6 +85,7 @@ pub(crate) fn find_failing_constants(
             "replace it by a value that can be computed",
         );
     }
+
     // The closure never returns an error.
     let _ = expr.apply(|part| {
         if let Some(example) = with_example_values(part, schema) {

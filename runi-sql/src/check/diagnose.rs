@@ -126,10 +126,12 @@ impl QueryDiagnosis<'_> {
             }
             ctes.push(cte.clone());
         }
+
         self.check_body(&query.body, &ctes);
         if self.errors.len() > start {
             return;
         }
+
         if let Some(ast::OrderBy {
             kind: OrderByKind::Expressions(order),
             ..
@@ -219,6 +221,7 @@ impl QueryDiagnosis<'_> {
         if self.errors.len() > start {
             return;
         }
+
         let scope = SelectScope {
             ctes,
             select: without_clauses(select),
@@ -227,11 +230,13 @@ impl QueryDiagnosis<'_> {
         if self.type_of(&scope, &literal_true()).is_err() {
             return;
         }
+
         for item in &select.projection {
             if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
                 self.check_expr(&scope, expr);
             }
         }
+
         let mut conditions: Vec<(&str, &ast::Expr)> = Vec::new();
         let joins = select.from.iter().flat_map(|table| &table.joins);
         conditions.extend(
@@ -251,10 +256,12 @@ impl QueryDiagnosis<'_> {
                 .as_ref()
                 .map(|condition| ("having", condition)),
         );
+
         for (clause, condition) in conditions {
             self.check_expr(&scope, condition);
             self.check_boolean(&scope, clause, condition);
         }
+
         if let GroupByExpr::Expressions(groups, _) = &select.group_by {
             for group in groups
                 .iter()
@@ -397,6 +404,7 @@ impl QueryDiagnosis<'_> {
                 });
                 continue;
             }
+
             let type_of =
                 |part: &ast::Expr| self.type_of(scope, part).ok().map(|ty| type_name(&ty));
             let message = type_message(expr, &type_of).unwrap_or(found.message);

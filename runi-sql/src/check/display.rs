@@ -167,6 +167,7 @@ fn length(interval: IntervalMonthDayNano) -> String {
         (days.into(), &DAYS),
         (nanoseconds, &TIME),
     ];
+
     let amount = |(number, units): (i64, &[(i64, &str)])| {
         let (size, unit) = units
             .iter()
@@ -177,6 +178,7 @@ fn length(interval: IntervalMonthDayNano) -> String {
             if number == 1 { "" } else { "s" }
         ))
     };
+
     let amounts: Vec<String> = parts.into_iter().filter_map(amount).collect();
     if amounts.is_empty() {
         "0 days".to_owned()

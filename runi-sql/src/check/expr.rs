@@ -57,6 +57,7 @@ impl RowInput {
             .columns
             .iter()
             .filter(|column| column.ty == DataType::Unknown);
+
         Ok(Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             nullable: arrow
@@ -98,6 +99,7 @@ pub(crate) fn type_expr(
 ) -> Result<TypedExpr, Vec<SqlError>> {
     let ast = text.parse_expr()?;
     check_row_ast(&ast, text, &engine.functions)?;
+
     match plan_expr(engine, ast.clone(), &input.schema)
         .and_then(|expr| Ok((expr.get_type(&input.schema)?, expr)))
     {
@@ -114,6 +116,7 @@ pub(crate) fn type_expr(
                 );
                 compiled.map_err(|error| vec![never_evaluates(error)])?;
             }
+
             Ok(TypedExpr {
                 is_cast: is_cast(&ast),
                 ..typed
@@ -229,18 +232,21 @@ fn describe(
             help: None,
         }]);
     };
+
     let mut errors = Vec::new();
     find_invalid_casts(expr, &input.schema, text, &mut errors);
     find_failing_constants(expr, &input.schema, text, options, &mut errors);
     if !errors.is_empty() {
         return Err(errors);
     }
+
     let mut impossible_comparisons = Vec::new();
     find_impossible_comparisons(expr, &input.schema, text, &mut impossible_comparisons);
     let is_condition = ty == DataType::Boolean;
     if !is_condition && input.reads_untyped(text) {
         ty = DataType::Unknown;
     }
+
     let mut properties = ExprProperties::default();
     properties.add(expr, &input.schema);
     let scope = Scope {
@@ -255,6 +261,7 @@ fn describe(
         names.sort_unstable();
         names
     };
+
     Ok(TypedExpr {
         nullable: scope.nullable(expr, &ColumnSet::new()),
         proves_not_null: if is_condition {
@@ -355,6 +362,7 @@ impl RowRules<'_> {
         let text = self.text;
         let range = || text.known_range(span);
         let name = function.name.to_string().to_lowercase();
+
         if name == UNNEST {
             let message = "`unnest` returns several rows, so it is not allowed in a row expression";
             self.errors.push(not_allowed(message, range(), USE_SELECT));
@@ -365,6 +373,7 @@ impl RowRules<'_> {
                 .push(unknown_function(function, self.text, self.functions, true));
             return;
         }
+
         let is_row_function = self.functions.scalar.contains_key(&name)
             || self.functions.higher_order.contains_key(&name);
         if !is_row_function || function.over.is_some() || function.filter.is_some() {
@@ -482,6 +491,7 @@ impl Visitor for ExprDiagnosis<'_> {
         let Err(error) = self.type_of(expr) else {
             return ControlFlow::Continue(());
         };
+
         let range = self.text.known_range(expr.span());
         for mut found in convert(&error, self.text, self.known()) {
             if let ast::Expr::Identifier(ident) = expr {
@@ -502,6 +512,7 @@ impl Visitor for ExprDiagnosis<'_> {
             }
             self.errors.push(found);
         }
+
         ControlFlow::Continue(())
     }
 }

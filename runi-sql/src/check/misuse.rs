@@ -29,6 +29,7 @@ pub(crate) fn misused_calls(
         let _ = expr.visit(&mut visitor);
         visitor.calls
     };
+
     let mut refuse = |expr: &ast::Expr, clause: &str, help: &str| {
         for call in calls(expr) {
             let (kind, help) = match call.kind {
@@ -45,6 +46,7 @@ pub(crate) fn misused_calls(
             ));
         }
     };
+
     for join in select.from.iter().flat_map(|table| &table.joins) {
         if let JoinOperator::Join(constraint)
         | JoinOperator::Inner(constraint)
@@ -58,6 +60,7 @@ pub(crate) fn misused_calls(
             );
         }
     }
+
     if let Some(condition) = &select.selection {
         refuse(
             condition,
@@ -65,6 +68,7 @@ pub(crate) fn misused_calls(
             "move the condition to `having`, which filters groups",
         );
     }
+
     if let GroupByExpr::Expressions(groups, _) = &select.group_by {
         for group in groups {
             refuse(
@@ -74,6 +78,7 @@ pub(crate) fn misused_calls(
             );
         }
     }
+
     let items = select.projection.iter().filter_map(|item| match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
         _ => None,
@@ -90,6 +95,7 @@ pub(crate) fn misused_calls(
             "use the inner aggregate in a subquery, and the other one in the outer `select`",
         ));
     }
+
     errors
 }
 
@@ -102,10 +108,12 @@ pub(crate) fn misused_limits(query: &ast::Query, text: &SqlText<'_>) -> Vec<SqlE
         Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
         None => (None, None),
     };
+
     let clauses = [("limit", limit), ("offset", offset)];
     let wrong = clauses
         .into_iter()
         .filter_map(|(clause, expr)| Some((clause, expr.filter(|expr| !may_count_rows(expr))?)));
+
     let error = |(clause, expr): (&str, &ast::Expr)| SqlError {
         kind: SqlErrorKind::Type,
         message: format!(

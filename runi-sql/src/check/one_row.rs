@@ -21,6 +21,7 @@ pub(crate) fn one_row_help(
     else {
         return None;
     };
+
     let is_grouped =
         !matches!(&select.group_by, GroupByExpr::Expressions(groups, _) if groups.is_empty());
     let works_with = |item: ast::Expr| {
@@ -36,9 +37,11 @@ pub(crate) fn one_row_help(
         };
         works(&ast::Expr::Subquery(Box::new(query)))
     };
+
     if is_grouped && works_with(item.clone()) {
         return Some("remove the `group by` of the subquery, or use a join".to_owned());
     }
+
     let written = text
         .known_range(item.span())
         .map_or_else(|| item.to_string(), |range| text.slice(&range).to_owned());

@@ -140,6 +140,7 @@ pub(crate) fn refuse_unplannable(
     let analyzed = rewrite_memberships(plan).map_err(|error| convert(&error, text, known))?;
     let plan =
         optimize(analyzed.clone(), functions).map_err(|error| convert(&error, text, known))?;
+
     if let Some(column) =
         selected_outer_column(&analyzed).map_err(|error| convert(&error, text, known))?
     {
@@ -152,6 +153,7 @@ pub(crate) fn refuse_unplannable(
             "select a column of the subquery's own tables",
         )]);
     }
+
     let (mut has_outer_column, mut membership) = (false, None);
     let walked = plan.apply_with_subqueries(|plan| {
         if let LogicalPlan::Limit(limit) = plan
@@ -171,6 +173,7 @@ pub(crate) fn refuse_unplannable(
         })
     });
     walked.map_err(|error| convert(&error, text, known))?;
+
     if has_outer_column && membership.is_none() {
         let unnest = text.find_word(UNNEST);
         let (message, help) = match unnest {
@@ -185,6 +188,7 @@ pub(crate) fn refuse_unplannable(
     if let Some((message, help)) = membership {
         return Err(vec![not_allowed(message, None, help)]);
     }
+
     try_out(&analyzed).map_err(|error| convert(&error, text, known))
 }
 
@@ -216,6 +220,7 @@ pub(crate) fn plan_query(
 ) -> Result<LogicalPlan, Vec<SqlError>> {
     let query = text.parse_query()?;
     refuse_deep_query(&query, text)?;
+
     let mut rules = QueryRules {
         text,
         functions: &engine.functions,
@@ -226,6 +231,7 @@ pub(crate) fn plan_query(
     if !rules.errors.is_empty() {
         return Err(rules.errors);
     }
+
     let names: Vec<String> = views.iter().map(|(name, _)| name.clone()).collect();
     let plan = plan_ast(engine, query, views).map_err(|error| {
         convert(
@@ -237,6 +243,7 @@ pub(crate) fn plan_query(
             },
         )
     })?;
+
     let mut seen = BTreeSet::new();
     let names = plan
         .schema()
@@ -263,6 +270,7 @@ fn plan_ast(engine: &DataFusionEngine, query: ast::Query, views: &[View]) -> Res
         refuse_equal_names(&plan)?;
         with_final_outer_types(coerce_plan(lift_subqueries(number_copies(plan)?)?)?)
     };
+
     plan(query.clone()).or_else(|error| {
         let outer = with_outer_columns(&query);
         let others = [
@@ -297,6 +305,7 @@ fn repeated_names(query: &ast::Query, text: &SqlText<'_>) -> Vec<SqlError> {
 fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<SqlError>> {
     let mut lineage = Lineage::default();
     let traced = lineage.trace_plan(plan);
+
     let mut columns = Vec::new();
     let mut errors = Vec::new();
     for (field, column) in plan.schema().fields().iter().zip(traced) {
@@ -314,6 +323,7 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
             });
             continue;
         };
+
         columns.push(TypedColumn {
             name: field.name().clone(),
             ty,
@@ -332,6 +342,7 @@ fn describe(plan: &LogicalPlan, text: &SqlText<'_>) -> Result<TypedQuery, Vec<Sq
                 .map_or(Certainty::Exact, Certainty::Opaque),
         });
     }
+
     if !errors.is_empty() {
         return Err(errors);
     }

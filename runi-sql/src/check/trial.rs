@@ -140,6 +140,7 @@ fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
         let LogicalPlan::TableScan(scan) = plan else {
             return Ok(Transformed::no(plan));
         };
+
         let schema = scan.source.schema();
         let values = schema.fields().iter().map(|field| {
             let ty = field.data_type();
@@ -150,6 +151,7 @@ fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
             };
             value.to_array()
         });
+
         let row = RecordBatch::try_new(
             Arc::clone(&schema),
             values.collect::<Result<Vec<ArrayRef>>>()?,
@@ -160,6 +162,7 @@ fn on_one_row(plan: LogicalPlan, nulls: bool) -> Result<LogicalPlan> {
             ..scan
         })))
     })?;
+
     Ok(plan.data)
 }
 
@@ -214,6 +217,7 @@ fn always_runs(plan: &LogicalPlan) -> Result<bool> {
             _ => false,
         };
         always &= is_simple;
+
         let schema = merge_schema(&plan.inputs());
         plan.apply_expressions(|expr| {
             always &= !expr.exists(|expr| Ok(!is_simple_expr(expr, &schema)))?;
@@ -225,6 +229,7 @@ fn always_runs(plan: &LogicalPlan) -> Result<bool> {
             TreeNodeRecursion::Stop
         })
     })?;
+
     Ok(always)
 }
 
@@ -234,6 +239,7 @@ fn is_simple_expr(expr: &Expr, schema: &DFSchema) -> bool {
         args.iter()
             .any(|arg| arg.get_type(schema).is_ok_and(|ty| ty.is_nested()))
     };
+
     match expr {
         Expr::Exists(_)
         | Expr::InSubquery(_)

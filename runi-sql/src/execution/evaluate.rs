@@ -124,12 +124,14 @@ pub(crate) fn compile(
         context: format!("cannot plan `{sql}`"),
         message: clean(&error.strip_backtrace()),
     };
+
     let df_schema = Arc::new(DFSchema::try_from(Arc::clone(schema)).map_err(failed)?);
     let expr = plan_expr(engine, ast, &df_schema).map_err(failed)?;
     let data_type = match wanted {
         Some(wanted) => wanted.clone(),
         None => canonical_layout(&expr.get_type(&df_schema).map_err(failed)?),
     };
+
     let expr = cast_to(expr, &data_type, &df_schema).map_err(failed)?;
     let expr = check_arithmetic(expr, &df_schema).map_err(failed)?.data;
     let expr = Simplifier::new(&df_schema, options, clock.0)
@@ -138,6 +140,7 @@ pub(crate) fn compile(
     // Simplifying can change the type: `round(x, 1)` of a decimal has another type after its `1` is folded. The result must have the type
     // that was checked.
     let expr = expr.cast_to(&data_type, &df_schema).map_err(failed)?;
+
     let fallible = can_fail(&expr, &df_schema);
     let calls_plugin = expr
         .exists(|part| Ok(matches!(part, Expr::ScalarFunction(call) if is_of_plugin(&call.func))))
@@ -147,6 +150,7 @@ pub(crate) fn compile(
     } else {
         expr
     };
+
     let mut props = ExecutionProps::new().with_query_execution_start_time(clock.0);
     props.config_options = Some(Arc::clone(options));
     let physical = create_physical_expr(
@@ -156,6 +160,7 @@ pub(crate) fn compile(
         &PhysicalPlanningContext::default(),
     )
     .map_err(failed)?;
+
     Ok(CompiledExpr {
         sql: Arc::from(sql),
         physical,

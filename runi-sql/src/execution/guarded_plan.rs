@@ -47,6 +47,7 @@ fn guard_conditions(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
             })
         )
     };
+
     if !expr.exists(|part| Ok(is_chain(part)))? || !can_fail(&expr, schema) {
         return Ok(Transformed::no(expr));
     }
@@ -59,6 +60,7 @@ fn guard_conditions(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> 
     ) {
         return guard(expr, schema).map(Transformed::yes);
     }
+
     let (fallible, safe): (Vec<_>, Vec<_>) = split_conjunction_owned(expr)
         .into_iter()
         .partition(|part| can_fail(part, schema));

@@ -39,9 +39,11 @@ pub(crate) fn physical_rules(
     {
         *rule = Arc::new(PushSafeProjections::default());
     }
+
     // The first rule marks the order of the result, in the same way.
     rules.insert(1, node_rule("keep_sorts", keep_sorts));
     rules.insert(1, node_rule("hide_constants", hide_constants));
+
     if let Some(memory) = memory {
         let after = |name: &str| {
             rules
@@ -68,6 +70,7 @@ pub(crate) fn physical_rules(
             }),
         );
     }
+
     rules.push(node_rule("compact_inputs", compact_inputs));
     rules
 }

@@ -35,6 +35,7 @@ impl PhysicalOptimizerRule for PushSafeProjections {
             true => Ok(Transformed::yes(Wrapped::wrap(plan, Barrier))),
             false => Ok(Transformed::no(plan)),
         })?;
+
         let plan = self.0.optimize(plan.data, config)?.transform_up(|plan| {
             if plan.is::<Wrapped<Barrier>>()
                 && let [filter] = plan.children().as_slice()
@@ -51,6 +52,7 @@ impl PhysicalOptimizerRule for PushSafeProjections {
             Ok(try_embed_projection(projection, filter)?
                 .map_or_else(|| Transformed::no(Arc::clone(&plan)), Transformed::yes))
         })?;
+
         Ok(plan.data)
     }
 }

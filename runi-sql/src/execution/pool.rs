@@ -107,10 +107,12 @@ mod tests {
                 .with_can_spill(true)
                 .register(&pool)
         };
+
         let first = sort("first");
         first.try_grow(400).unwrap();
         first.try_grow(100).unwrap();
         assert!(first.try_grow(1).is_err());
+
         // Two operators share the half equally.
         let second = sort("second");
         first.free();
@@ -118,15 +120,18 @@ mod tests {
         assert!(second.try_grow(51).is_err());
         second.try_grow(50).unwrap();
         first.try_grow(250).unwrap();
+
         // An operator that cannot spill gets the other half, but no more.
         let merge = MemoryConsumer::new("merge").register(&pool);
         merge.try_grow(500).unwrap();
         assert!(merge.try_grow(1).is_err());
         assert_eq!(pool.reserved(), 1000);
+
         // It can also use free memory of the first half.
         drop(first);
         merge.try_grow(250).unwrap();
         assert!(second.try_grow(1).is_err());
+
         drop((merge, second));
         assert_eq!(pool.reserved(), 0);
     }

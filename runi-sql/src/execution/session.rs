@@ -94,6 +94,7 @@ impl QuerySession {
         if options.target_partitions > 0 {
             config = config.with_target_partitions(options.target_partitions);
         }
+
         // Nearly all rows satisfy their contract. With its default estimate of 20 %, DataFusion would build hash tables from the large side
         // of a join.
         config.options_mut().optimizer.default_filter_selectivity = 99;
@@ -102,6 +103,7 @@ impl QuerySession {
             .options_mut()
             .execution
             .skip_physical_aggregate_schema_check = true;
+
         // If one side of a join is small, DataFusion reads it first and streams the other side. To partition both sides instead, it would
         // copy every row of the large side once more, and rows would accumulate before the slower partitions.
         let small = options.memory_limit.unwrap_or(1 << 30) / 8;
@@ -113,6 +115,7 @@ impl QuerySession {
             .options_mut()
             .optimizer
             .hash_join_single_partition_threshold_rows = small / 64;
+
         let spills = SealedSpills(
             options
                 .spill_directory
@@ -121,6 +124,7 @@ impl QuerySession {
         );
         let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(spills));
         let mut runtime = RuntimeEnvBuilder::new().with_disk_manager_builder(disk);
+
         config
             .options_mut()
             .extensions
@@ -128,12 +132,14 @@ impl QuerySession {
         if let Some(plugins) = PluginCalls::in_config(&evaluation.options) {
             config.options_mut().extensions.insert(plugins.clone());
         }
+
         if let Some(limit) = options.memory_limit {
             runtime = runtime.with_memory_pool(Arc::new(RunPool::new(limit)));
         }
         let runtime = runtime
             .build_arc()
             .map_err(QueryError::engine("cannot prepare the query engine"))?;
+
         // This is the only way for functions to read the session options.
         let mut props = ExecutionProps::new().with_query_execution_start_time(evaluation.clock.0);
         props.config_options = Some(Arc::clone(config.options()));

@@ -27,6 +27,7 @@ pub(super) fn hide_constants(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
             Arc::clone(input)
         }
     };
+
     let is_union = plan.is::<UnionExec>();
     let join = plan
         .downcast_ref::<HashJoinExec>()
@@ -58,6 +59,7 @@ pub(super) fn hide_constants(plan: Arc<dyn ExecutionPlan>) -> Result<Changed> {
                 .collect()
         }
     };
+
     Ok(Transformed::yes(replace_children_if_necessary(
         plan, inputs,
     )?))

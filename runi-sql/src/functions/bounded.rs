@@ -99,6 +99,7 @@ impl ScalarUDFImpl for Bounded {
         {
             *widths = without_negative(widths)?;
         }
+
         let limits = SizeLimits::in_config(&args.config_options);
         if self.measure == Measure::Copy {
             return match args.args.first() {
@@ -108,12 +109,14 @@ impl ScalarUDFImpl for Bounded {
                 _ => self.inner.invoke_with_args(args),
             };
         }
+
         let arguments = Arguments::new(&args.args, limits)?;
         let rows = if all_scalar(&args) {
             1
         } else {
             args.number_rows
         };
+
         let mut total: u64 = 0;
         for row in 0..rows {
             let size = arguments.result_size(self.measure, row);
@@ -131,6 +134,7 @@ impl ScalarUDFImpl for Bounded {
             }
             total = total.saturating_add(size);
         }
+
         if total <= limits.batch {
             return self
                 .inner
@@ -175,6 +179,7 @@ impl Bounded {
             };
             self.invoke_with_args(args)?.into_array(len)
         };
+
         let (first, second) = (half(0, rows / 2)?, half(rows / 2, rows - rows / 2)?);
         if total_size(&first).saturating_add(total_size(&second)) > limits.batch {
             return Err(TooLarge::Batch(limits).into());
@@ -239,6 +244,7 @@ impl ScalarUDFImpl for Concat {
             .into_iter()
             .map(|arg| arg.into_array(rows))
             .collect::<Result<Vec<_>>>()?;
+
         let options = RecordBatchOptions::new()
             .with_row_count(Some(rows))
             .with_match_field_names(false);
@@ -250,6 +256,7 @@ impl ScalarUDFImpl for Concat {
             .collect();
         let batch =
             RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options)?;
+
         let texts = (0..batch.num_columns())
             .map(|at| -> Arc<dyn PhysicalExpr> { Arc::new(Column::new("text", at)) });
         let joined = texts
@@ -257,6 +264,7 @@ impl ScalarUDFImpl for Concat {
         let Some(joined) = joined else {
             return internal_err!("`||` needs arguments");
         };
+
         let values = joined.evaluate(&batch)?;
         if scalar {
             columnar(values.into_array(1)?, true)

@@ -150,6 +150,7 @@ impl AllYears {
         let Some(zone) = zone else {
             return self.truncate_local(args, &times, *unit);
         };
+
         let (zone, per_second) = (parse_zone(zone)?, per_second(*unit));
         let local = in_unit(&times, &ArrowType::Timestamp(*unit, None), |instant| {
             subtract(instant, -offset_at(instant, zone, per_second)?, per_second)
@@ -159,6 +160,7 @@ impl AllYears {
             &ArrowType::Int64,
         )?;
         let instants = cast(&times, &ArrowType::Int64)?;
+
         let back = instants
             .as_primitive::<Int64Type>()
             .iter()
@@ -187,6 +189,7 @@ impl AllYears {
                 };
                 subtract(local, offset, per_second).map(Some)
             });
+
         Ok(cast(
             &back.collect::<Result<Int64Array, LocalTimeError>>()?,
             times.data_type(),
@@ -204,6 +207,7 @@ impl AllYears {
         if truncated.is_ok() || unit == TimeUnit::Nanosecond {
             return truncated;
         }
+
         let era = ERA_SECONDS * per_second(unit);
         // The remainder is a time between 1970 and 2370. Those after 2170 move back by another 400 years.
         let within = |time: i64| {
@@ -213,9 +217,11 @@ impl AllYears {
                 time.rem_euclid(era) - era
             }
         };
+
         let shifted = in_unit(times, times.data_type(), |time| Ok(within(time)))?;
         let truncated = cast(&self.call(args, 1, shifted)?, &ArrowType::Int64)?;
         let times_in_unit = cast(times, &ArrowType::Int64)?;
+
         let back = times_in_unit
             .as_primitive::<Int64Type>()
             .iter()
@@ -237,6 +243,7 @@ impl AllYears {
         else {
             return self.call(args, 1, times);
         };
+
         let origin = match origin {
             [] => Some(0),
             [ColumnarValue::Scalar(origin)] => cast(&origin.to_array()?, &ArrowType::Int64)?
@@ -249,6 +256,7 @@ impl AllYears {
         let Some(origin) = origin else {
             return Ok(new_null_array(times.data_type(), rows));
         };
+
         let nanos = |time: i64| i128::from(time) * NANOS / i128::from(per_second(*unit));
         in_unit(&times, times.data_type(), |time| {
             let start = stride
@@ -268,6 +276,7 @@ impl AllYears {
             safe: false,
             ..CastOptions::default()
         };
+
         if values.data_type().is_integer() {
             let seconds = cast_with_options(
                 &cast_with_options(&values, &ArrowType::Int64, &strict)?,
@@ -279,6 +288,7 @@ impl AllYears {
         if values.data_type().is_string() && formats.is_empty() {
             return Ok(cast_with_options(&values, &ty, &strict)?);
         }
+
         match self.call(args, 0, Arc::clone(&values)) {
             Ok(parsed) => Ok(cast(&parsed, &ty)?),
             Err(error) if values.data_type().is_string() => {
@@ -302,6 +312,7 @@ fn parse_with(values: &ArrayRef, formats: &[ColumnarValue]) -> Option<Int64Array
             }
         })
         .collect::<Option<_>>()?;
+
     let parse = |text: &str| {
         formats
             .iter()
@@ -312,6 +323,7 @@ fn parse_with(values: &ArrayRef, formats: &[ColumnarValue]) -> Option<Int64Array
                     .map(|time| time.and_utc().timestamp_micros()),
             })
     };
+
     values
         .as_string_view()
         .iter()
@@ -352,6 +364,7 @@ impl Stride {
             Self::Nanos(width) => return Some(origin + (time - origin).div_euclid(*width) * width),
             Self::Months(months) => *months,
         };
+
         let date = |time: i128| {
             DateTime::from_timestamp(
                 i64::try_from(time.div_euclid(NANOS)).ok()?,
@@ -360,6 +373,7 @@ impl Stride {
         };
         let (time, origin) = (date(time)?, date(origin)?);
         let month = |date: DateTime<_>| i64::from(date.year()) * 12 + i64::from(date.month0());
+
         let shift = |by: i64| {
             let months = Months::new(u32::try_from(by.unsigned_abs()).ok()?);
             if by < 0 {
@@ -368,6 +382,7 @@ impl Stride {
                 origin.checked_add_months(months)
             }
         };
+
         let by = (month(time) - month(origin)).div_euclid(months) * months;
         let start = shift(by)
             .filter(|start| *start <= time)

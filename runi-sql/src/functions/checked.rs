@@ -79,6 +79,7 @@ fn typed_keys(mut args: Vec<Expr>, schema: &DFSchema) -> Result<(Vec<Expr>, bool
     let Some((base, keys)) = args.split_first_mut() else {
         return Ok((args, false));
     };
+
     let (mut ty, mut changed) = (base.get_type(schema)?, false);
     for key in keys {
         let Expr::Literal(value, _) = key else { break };
@@ -109,6 +110,7 @@ fn typed_keys(mut args: Vec<Expr>, schema: &DFSchema) -> Result<(Vec<Expr>, bool
             _ => break,
         };
     }
+
     Ok((args, changed))
 }
 
@@ -130,12 +132,14 @@ fn replacement(
     let (left, right) = (left.get_type(schema)?, right.get_type(schema)?);
     let integers = left.is_integer() && right.is_integer();
     let floats = left.is_floating() && right.is_floating();
+
     let can_exceed_precision = || -> Result<bool> {
         let result = BinaryTypeCoercer::new(&left, op, &right).get_result_type()?;
         Ok(left.is_decimal()
             && right.is_decimal()
             && matches!(result, ArrowType::Decimal128(PRECISION_MAX, _)))
     };
+
     let is_arithmetic = match op {
         Operator::StringConcat => {
             return Ok(
@@ -292,6 +296,7 @@ fn refuse_zero(left: &dyn Datum, right: &dyn Datum) -> Result<(), ArrowError> {
             left.len() != right.len() || left.is_valid(row)
         }
     };
+
     let has_zero = match right.data_type() {
         ArrowType::Float32 => right
             .as_primitive::<Float32Type>()
@@ -305,6 +310,7 @@ fn refuse_zero(left: &dyn Datum, right: &dyn Datum) -> Result<(), ArrowError> {
             .any(|(row, value)| value == Some(0.0) && is_divided(row)),
         _ => false,
     };
+
     if has_zero {
         Err(ArrowError::DivideByZero)
     } else {

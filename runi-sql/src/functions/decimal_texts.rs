@@ -56,6 +56,7 @@ fn without_exponent(text: &str) -> Option<String> {
         .parse()
         .ok()
         .filter(|exponent| (-EXPONENT_MAX..=EXPONENT_MAX).contains(exponent))?;
+
     let (sign, number) = match number.strip_prefix('-') {
         Some(number) => ("-", number),
         None => ("", number.strip_prefix('+').unwrap_or(number)),
@@ -65,6 +66,7 @@ fn without_exponent(text: &str) -> Option<String> {
     if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
+
     let point = i64::try_from(whole.len()).ok()? + exponent;
     let zeros = |count: i64| "0".repeat(usize::try_from(count).unwrap_or(0));
     let digits = format!(

@@ -41,6 +41,7 @@ fn intervals(differences: &ArrayRef) -> Result<ArrayRef> {
         ArrowType::Duration(TimeUnit::Nanosecond) => 1_000_000_000,
         other => return internal_err!("`{TO_INTERVAL}` does not accept {other}"),
     };
+
     let numbers = cast(differences, &ArrowType::Int64)?;
     let interval = |number: i64| {
         let per_day = 86_400 * per_second;
@@ -52,6 +53,7 @@ fn intervals(differences: &ArrayRef) -> Result<ArrayRef> {
             number % per_day * (1_000_000_000 / per_second),
         ))
     };
+
     let values = numbers
         .as_primitive::<Int64Type>()
         .iter()

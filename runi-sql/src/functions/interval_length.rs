@@ -46,11 +46,13 @@ fn nanoseconds(values: &ArrayRef) -> Result<Decimal128Array> {
             .map(|number| number.map(|number| i128::from(number) * unit))
             .collect());
     }
+
     let intervals = cast(values, &ArrowType::Interval(IntervalUnit::MonthDayNano))?;
     let length = |interval| {
         let (months, days, nanoseconds) = IntervalMonthDayNanoType::to_parts(interval);
         (i128::from(months) * 30 + i128::from(days)) * DAY + i128::from(nanoseconds)
     };
+
     Ok(intervals
         .as_primitive::<IntervalMonthDayNanoType>()
         .iter()

@@ -39,6 +39,7 @@ pub(crate) fn changing_all_items(functions: &[Arc<ScalarUDF>]) -> Vec<Arc<Scalar
             ],
         ),
     ];
+
     let replaced = names.into_iter().filter_map(|(name, names)| {
         let inner = Arc::clone(functions.iter().find(|function| function.name() == name)?);
         let aliases = names
@@ -92,6 +93,7 @@ impl ScalarUDFImpl for AllItems {
             .iter()
             .map(|arg| arg.to_array(rows))
             .collect::<Result<Vec<_>>>()?;
+
         let lists = arrays.first().and_then(|lists| lists.as_list_opt::<i32>());
         // Arrow does not compare nested items.
         let (Some(lists), ArrowType::List(field)) = (
@@ -100,6 +102,7 @@ impl ScalarUDFImpl for AllItems {
         ) else {
             return self.inner.inner().invoke_with_args(args);
         };
+
         let others = arrays
             .iter()
             .skip(1)
@@ -110,6 +113,7 @@ impl ScalarUDFImpl for AllItems {
             [item, replacement] => replaced(lists, item, replacement)?,
             _ => return internal_err!("`{}` has a wrong number of arguments", self.name),
         };
+
         let changed: ArrayRef = Arc::new(ListArray::try_new(
             Arc::clone(field),
             offsets,

@@ -190,6 +190,7 @@ impl ScalarUDFImpl for AtTimeZone {
             return plan_err!("the time zone must be text, such as 'Europe/Paris'");
         };
         parse_zone(zone)?;
+
         match args.scalar_arguments.get(2) {
             Some(None) => {
                 return plan_err!(
@@ -198,6 +199,7 @@ impl ScalarUDFImpl for AtTimeZone {
             }
             choice => Self::choice(choice.copied().flatten())?,
         };
+
         let unit = if let ArrowType::Timestamp(unit, _) = time.data_type() {
             *unit
         } else {
@@ -221,6 +223,7 @@ impl ScalarUDFImpl for AtTimeZone {
             [ColumnarValue::Scalar(choice)] => Self::choice(Some(choice))?,
             _ => Choice::Refuse,
         };
+
         let is_scalar = matches!(time, ColumnarValue::Scalar(_));
         let times = time.to_array(if is_scalar { 1 } else { args.number_rows })?;
         let times = match times.data_type() {
@@ -240,6 +243,7 @@ impl ScalarUDFImpl for AtTimeZone {
                 },
             )?,
         };
+
         columnar(times, is_scalar)
     }
 }

@@ -63,9 +63,11 @@ impl ScalarUDFImpl for Pattern {
             }
             return self.inner.inner().invoke_with_args(args);
         }
+
         if args.return_field.data_type().is_null() {
             return self.inner.inner().invoke_with_args(args);
         }
+
         let is_scalar = all_scalar(&args);
         let rows = if is_scalar { 1 } else { args.number_rows };
         let texts = args
@@ -99,6 +101,7 @@ fn rust_groups(replacement: &str) -> String {
             converted.push_str("$$");
             continue;
         }
+
         let special = if next == '\\' {
             chars.next_if(|next| next.is_ascii_digit() || matches!(next, '&' | '\\'))
         } else {
@@ -119,6 +122,7 @@ fn rust_groups(replacement: &str) -> String {
             }
         }
     }
+
     converted
 }
 
@@ -134,6 +138,7 @@ fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
         patterns.as_string_view(),
         flags.map(|flags| flags.as_string_view()),
     );
+
     let mut known: FxHashMap<(&str, &str), Regex> = FxHashMap::default();
     let mut lists = ListBuilder::new(StringViewBuilder::new());
     for (row, (text, pattern)) in texts.iter().zip(patterns).enumerate() {
@@ -146,6 +151,7 @@ fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
             lists.append_null();
             continue;
         };
+
         let regex = match known.entry((pattern, flags)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(compile(pattern, flags)?),
@@ -154,6 +160,7 @@ fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
             lists.append_null();
             continue;
         };
+
         for group in found.iter().skip(usize::from(found.len() > 1)) {
             lists
                 .values()
@@ -161,6 +168,7 @@ fn groups(args: &[ArrayRef]) -> Result<ArrayRef> {
         }
         lists.append(true);
     }
+
     Ok(Arc::new(lists.finish()))
 }
 

@@ -186,21 +186,25 @@ impl Default for Functions {
             .map(with_standard_patterns)
             .map(bounded)
             .map(with_all_years);
+
         let mut scalar = by_name(functions.chain(json::Function::all()).collect(), |f| {
             (f.name().to_owned(), f.aliases().to_vec())
         });
         scalar.insert(AT_TIME_ZONE.to_owned(), at_time_zone());
         // The result of a pipeline must not depend on the version of DataFusion.
         scalar.remove("version");
+
         let now = Arc::new(ScalarUDF::new_from_impl(Now {
             signature: Signature::nullary(Volatility::Stable),
         }));
         for name in ["now", "current_timestamp"] {
             scalar.insert(name.to_owned(), Arc::clone(&now));
         }
+
         let mut aggregates = SessionStateDefaults::default_aggregate_functions();
         aggregates.extend(exact_aggregates());
         aggregates.extend(collecting_aggregates());
+
         Self {
             scalar,
             higher_order: by_name(

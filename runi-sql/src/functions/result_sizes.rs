@@ -84,6 +84,7 @@ impl<'a> Arguments<'a> {
                 .and_then(|argument| argument.number(row))
         };
         let count = |at: usize| number(at).map_or(0, |count| u64::try_from(count).unwrap_or(0));
+
         match measure {
             Measure::Repeat => length(0).saturating_mul(count(1)),
             Measure::Pad => count(1),
@@ -178,12 +179,14 @@ impl Argument {
             numbers: None,
             is_scalar,
         };
+
         let integers = |unit: i128| -> Result<Option<Numbers>> {
             Ok(Some(Numbers {
                 values: cast(&values, &ArrowType::Int64)?,
                 unit,
             }))
         };
+
         match values.data_type() {
             ty if ty.is_string() || ty.is_binary() => {
                 argument.lengths = Some(cast(&length(&values)?, &ArrowType::Int64)?)
@@ -213,6 +216,7 @@ impl Argument {
             }
             _ => {}
         }
+
         Ok(argument)
     }
 

@@ -35,6 +35,7 @@ pub(super) fn value_tokens(ty: &DataType, text: Option<&str>) -> Result<Vec<Toke
     if ty.is_textual() && text.is_some() {
         return Ok(vec![value]);
     }
+
     let failed = |message| {
         Box::new(SqlError {
             kind: SqlErrorKind::Type,
@@ -48,6 +49,7 @@ pub(super) fn value_tokens(ty: &DataType, text: Option<&str>) -> Result<Vec<Toke
     let name = Tokenizer::new(&RuniDialect::default(), &name)
         .tokenize()
         .map_err(|error| failed(error.message))?;
+
     Ok([
         vec![
             Token::make_keyword("CAST"),

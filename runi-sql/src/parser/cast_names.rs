@@ -33,6 +33,7 @@ pub(crate) fn with_named_casts(query: &ast::Query) -> Option<ast::Query> {
     if !has_cast(query) || query.visit(&mut UnnamedCast).is_break() {
         return None;
     }
+
     let mut query = query.clone();
     let mut types: Vec<(CastKind, DataType)> = Vec::new();
     let _ = visit_expressions_mut(&mut query, |expr| {
@@ -55,6 +56,7 @@ pub(crate) fn with_named_casts(query: &ast::Query) -> Option<ast::Query> {
         }
         ControlFlow::<()>::Continue(())
     });
+
     Some(query)
 }
 

@@ -86,6 +86,7 @@ fn wrong_in_wildcard(select: &Select) -> Option<&Join> {
     {
         return None;
     }
+
     select.from.iter().find_map(|from| {
         let mut names: Vec<Option<Ident>> = vec![table_name(&from.relation)];
         from.joins.iter().find(|join| {
@@ -156,6 +157,7 @@ impl Joined {
             JoinOperator::FullOuter(_) => |left, right| call(Ident::new("coalesce"), [left, right]),
             _ => |left, _| left,
         };
+
         let constraint = match operator {
             JoinOperator::Join(constraint)
             | JoinOperator::Inner(constraint)
@@ -166,6 +168,7 @@ impl Joined {
             | JoinOperator::FullOuter(constraint) => constraint,
             _ => return Some(()),
         };
+
         let names = match constraint {
             JoinConstraint::Using(names) => names,
             JoinConstraint::Natural => return None,
@@ -181,6 +184,7 @@ impl Joined {
             }
             JoinConstraint::None => return Some(()),
         };
+
         let mut conditions = Vec::new();
         for name in names {
             let name = name.0.first()?.as_ident()?;
@@ -194,6 +198,7 @@ impl Joined {
             column.value = merge(column.value.clone(), right);
             column.tables.push(table.clone());
         }
+
         *constraint = JoinConstraint::On(
             conditions
                 .into_iter()
@@ -250,6 +255,7 @@ impl Joined {
             }
         }
         select.projection = columns;
+
         let from = std::mem::take(&mut select.from);
         let _ = VisitMut::visit(
             select,
@@ -276,6 +282,7 @@ impl Joined {
                     None => {}
                 }
             }
+
             let options = WildcardAdditionalOptions {
                 opt_replace: (!replaced.is_empty())
                     .then_some(ReplaceSelectItem { items: replaced }),

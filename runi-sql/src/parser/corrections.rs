@@ -70,6 +70,7 @@ pub(crate) fn apply_standard<T: VisitMut>(
         }
         ControlFlow::<()>::Continue(())
     });
+
     if errors.is_empty() {
         Ok(())
     } else {
@@ -154,6 +155,7 @@ impl VisitorMut for Names {
             number_repeated_columns(select);
         }
         self.depth += 1;
+
         if let Some(ast::OrderBy {
             kind: ast::OrderByKind::Expressions(order),
             ..
@@ -161,6 +163,7 @@ impl VisitorMut for Names {
         {
             remove_repeated(order);
         }
+
         if let ast::SetExpr::Select(select) = query.body.as_mut()
             && let Some(ast::OrderBy {
                 kind: ast::OrderByKind::Expressions(order),
@@ -183,6 +186,7 @@ impl VisitorMut for Names {
                 }
             }
         }
+
         ControlFlow::Continue(())
     }
 

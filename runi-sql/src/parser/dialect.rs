@@ -66,10 +66,12 @@ impl Dialect for RuniDialect {
         if begins_with_item_in_parentheses(parser) {
             return Some(parse_list(parser, left));
         }
+
         let negated = parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]);
         if !negated && !parser.parse_keywords(&[IS, DISTINCT, FROM]) {
             return None;
         }
+
         let left = Box::new(left.clone());
         let right = parser
             .parse_subexpr(self.prec_value(Precedence::Is))
@@ -198,6 +200,7 @@ fn begins_with_item_in_parentheses(parser: &Parser<'_>) -> bool {
     {
         return false;
     }
+
     let mut depth = 0_usize;
     let mut ends_item = |token: &Token| {
         match token {

@@ -47,6 +47,7 @@ pub(crate) fn correct(expr: &mut Expr, text: &SqlText<'_>) -> Result<(), Box<Sql
     let span = expr.span();
     // Only for errors: it reads the text from its start, so a list with many items would take forever.
     let range = || text.known_range(span);
+
     match expr {
         Expr::BinaryOp {
             op: BinaryOperator::BitwiseXor,
@@ -160,6 +161,7 @@ type Position<'a> = &'a dyn Fn() -> Option<Range<usize>>;
 fn check_call(function: &Function, range: Position<'_>) -> Result<(), Box<SqlError>> {
     let name = function.name.to_string().to_lowercase();
     let literals = || arguments(function).into_iter().map(literal_of);
+
     match name.as_str() {
         "date_part" | "datepart" => literals()
             .next()
@@ -215,6 +217,7 @@ fn check_frame(function: &Function, range: Position<'_>) -> Result<(), Box<SqlEr
     else {
         return Ok(());
     };
+
     let is_negative = |bound: &WindowFrameBound| match bound {
         WindowFrameBound::Preceding(Some(distance))
         | WindowFrameBound::Following(Some(distance)) => match distance.as_ref() {
@@ -229,6 +232,7 @@ fn check_frame(function: &Function, range: Position<'_>) -> Result<(), Box<SqlEr
         },
         _ => false,
     };
+
     if std::iter::once(&frame.start_bound)
         .chain(&frame.end_bound)
         .any(is_negative)

@@ -53,6 +53,7 @@ pub(crate) fn refuse_long_chains(text: &SqlText<'_>) -> Result<(), Vec<SqlError>
     let mut open = vec![(0_usize, 0_usize)];
     // The sum of all numbers in `open`.
     let mut levels = 0_usize;
+
     for token in text.tokens() {
         match &token.token {
             Token::LParen | Token::LBracket | Token::LBrace => {
@@ -85,6 +86,7 @@ pub(crate) fn refuse_long_chains(text: &SqlText<'_>) -> Result<(), Vec<SqlError>
                 }
             }
         }
+
         if levels > OPERATORS_MAX {
             let help = "use `in (…)` for alternatives, or split the expression into several steps"
                 .to_owned();
@@ -95,6 +97,7 @@ pub(crate) fn refuse_long_chains(text: &SqlText<'_>) -> Result<(), Vec<SqlError>
             }]);
         }
     }
+
     Ok(())
 }
 
@@ -328,6 +331,7 @@ impl Visitor for QuerySizes<'_> {
                     USE_STEP,
                 )));
             }
+
             self.add(with_query.map_or(
                 QuerySize {
                     reads: 1,

@@ -76,6 +76,7 @@ impl VisitorMut for Writer {
         let Some(first) = names.first().filter(|first| !own.contains(&first.value)) else {
             return ControlFlow::Continue(());
         };
+
         let column = if outer.iter().flatten().any(|table| *table == first.value) {
             names.insert(0, Ident::with_span(first.span, ANY_SCHEMA));
             3
@@ -83,6 +84,7 @@ impl VisitorMut for Writer {
             1
         };
         let fields = names.split_off(column.min(names.len()));
+
         if !fields.is_empty() {
             let names = std::mem::take(names);
             let root = Box::new(match <[Ident; 1]>::try_from(names) {
@@ -94,6 +96,7 @@ impl VisitorMut for Writer {
                 access_chain: fields.into_iter().map(field).collect(),
             };
         }
+
         self.changed = true;
         ControlFlow::Continue(())
     }

@@ -27,6 +27,7 @@ pub(super) fn expand(
             continue;
         };
         tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+
         let is_call = |pair: &[TokenWithSpan]| match pair {
             [
                 TokenWithSpan {
@@ -37,6 +38,7 @@ pub(super) fn expand(
             ] => word.value.eq_ignore_ascii_case(&step.name) && next.token == Token::LParen,
             _ => false,
         };
+
         // A column with the same name is never followed by `(`, so each replacement leaves one call less.
         while let Some(start) = tokens.windows(2).position(is_call) {
             let (before, call) = tokens.split_at(start);
@@ -56,6 +58,7 @@ pub(super) fn expand(
             tokens.splice(start..start + length, replacement);
         }
     }
+
     Ok(())
 }
 
@@ -100,6 +103,7 @@ fn replacement(
     else {
         return None;
     };
+
     let mut depth = 0;
     let end = rest.iter().position(|token| {
         depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
@@ -110,6 +114,7 @@ fn replacement(
             .first()
             .is_none_or(|first| first.token == Token::Comma)
     })?;
+
     let (text, word) = (
         |name: &str| format!("'{}'", name.replace('\'', "''")),
         |name: &str| format!("\"{}\"", name.replace('"', "\"\"")),
@@ -122,6 +127,7 @@ fn replacement(
         .iter()
         .map(|(name, _)| format!("{}, {}", text(name), word(name)))
         .collect();
+
     let tokens = |sql: String| {
         let tokens = Tokenizer::new(&RuniDialect::default(), &sql)
             .tokenize()
@@ -134,6 +140,7 @@ fn replacement(
                 .collect::<Vec<_>>(),
         )
     };
+
     let (columns, needs, function) = (columns.join(", "), needs.join(", "), sql_name(step));
     let has_alias =
         rest.get(end + 1).is_some_and(|next| matches!(&next.token, Token::Word(next) if !RESERVED_FOR_TABLE_ALIAS.contains(&next.keyword)));

@@ -125,6 +125,7 @@ fn with_any_default(function: &mut Function) -> Option<Expr> {
     if is_plain(default) || function.over.is_none() {
         return None;
     }
+
     let default = default.clone();
     list.args.truncate(2);
     if ignores_nulls(function.null_treatment, list) {
@@ -133,12 +134,14 @@ fn with_any_default(function: &mut Function) -> Option<Expr> {
             [Expr::Function(function.clone()), default],
         ));
     }
+
     let value = Expr::Function(function.clone());
     if let FunctionArguments::List(FunctionArgumentList { args, .. }) = &mut function.args
         && let Some(arg) = args.first_mut()
     {
         *arg = FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::value(Value::Boolean(true))));
     }
+
     Some(Expr::Case {
         case_token: AttachedToken::empty(),
         end_token: AttachedToken::empty(),

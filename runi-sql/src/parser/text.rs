@@ -41,6 +41,7 @@ impl<'a> SqlText<'a> {
                     Some(start..text.len().max(start)),
                 )]
             })?;
+
         let mut bound = Vec::with_capacity(tokens.len());
         let mut errors = Vec::new();
         for token in tokens {
@@ -61,6 +62,7 @@ impl<'a> SqlText<'a> {
                     continue;
                 }
             };
+
             match replacement {
                 Ok(tokens) => bound.extend(
                     tokens
@@ -73,12 +75,14 @@ impl<'a> SqlText<'a> {
                 }),
             }
         }
+
         errors.extend(
             super::plugin_steps::expand(&mut bound, bindings, |span| range(text, span))
                 .err()
                 .map(|error| *error),
         );
         plain_functions(&mut bound);
+
         if errors.is_empty() {
             Ok(Self {
                 text,
@@ -108,6 +112,7 @@ impl<'a> SqlText<'a> {
                 "write a value or a condition, such as `price > 0`",
             )]);
         }
+
         refuse_long_chains(self)?;
         let dialect = RuniDialect::default();
         let mut parser = self.parser(&dialect);
@@ -115,6 +120,7 @@ impl<'a> SqlText<'a> {
             .parse_expr()
             .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
+
         refuse_many_copies(&expr, self)?;
         apply_standard(&mut expr, self)?;
         Ok(expr)
@@ -135,6 +141,7 @@ impl<'a> SqlText<'a> {
                 "begin the query with `select` or `with`",
             )]);
         }
+
         refuse_long_chains(self)?;
         let dialect = RuniDialect::default();
         let mut parser = self.parser(&dialect);
@@ -142,6 +149,7 @@ impl<'a> SqlText<'a> {
             .parse_query()
             .map_err(|error| vec![self.parse_error(&error)])?;
         self.expect_end(&mut parser)?;
+
         refuse_many_copies(query.as_ref(), self)?;
         extend_windows(&mut query);
         correct_names(&mut query);
@@ -306,6 +314,7 @@ impl<'a> SqlText<'a> {
             }
             ParserError::RecursionLimitExceeded => "the SQL is nested too deeply",
         };
+
         let (message, position) = message
             .rsplit_once(" at Line: ")
             .map_or((message, None), |(message, position)| {
@@ -318,6 +327,7 @@ impl<'a> SqlText<'a> {
                 column: column.trim().parse().ok()?,
             })
         });
+
         let message = lower_first(message)
             .replace("expected: ", "expected ")
             .replace("found: EOF", "found the end")
@@ -333,6 +343,7 @@ impl<'a> SqlText<'a> {
                 )
             };
         }
+
         let Some(location) = location else {
             let end = self.text.trim_end().len();
             return syntax(message, Some(end..end));
@@ -387,6 +398,7 @@ fn plain_functions(tokens: &mut [TokenWithSpan]) {
     let mut open: Vec<Option<(usize, Keyword)>> = Vec::new();
     let mut before = None;
     let mut plain = Vec::new();
+
     for (index, token) in tokens.iter().enumerate() {
         match &token.token {
             Token::Whitespace(_) => continue,
@@ -407,6 +419,7 @@ fn plain_functions(tokens: &mut [TokenWithSpan]) {
         }
         before = None;
     }
+
     for function in plain {
         if let Some(Token::Word(word)) = tokens.get_mut(function).map(|token| &mut token.token) {
             word.keyword = Keyword::NoKeyword;

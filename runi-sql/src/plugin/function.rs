@@ -154,6 +154,7 @@ impl Function {
         let Some(list) = list else {
             return internal_err!("a step gets one list");
         };
+
         // The list of an empty view is null.
         let rows = if list.is_null(0) {
             new_empty_array(&list.value_type())
@@ -169,6 +170,7 @@ impl Function {
             .map(|(values, (_, ty))| cast(values, &to_arrow(ty)))
             .collect::<Result<_, _>>()?;
         let input = sorted(&StructArray::try_new(fields(needs), given, None)?.into())?;
+
         let parameters = self
             .declared
             .takes
@@ -178,6 +180,7 @@ impl Function {
         let options = parameters
             .map(|((name, _), value)| Ok((name.clone(), array_value_to_string(value, 0)?)))
             .collect::<Result<Vec<_>>>()?;
+
         let output = self.call(calls, &input, &options, |output| {
             let column = |(name, ty): &(String, DataType)| match output.column_by_name(name) {
                 Some(values) => conform(values, ty, &format!("`{name}`")),
@@ -187,6 +190,7 @@ impl Function {
             };
             columns.iter().map(column).collect::<Result<Vec<_>, _>>()
         })?;
+
         let output = StructArray::try_new(fields(columns), output, None)?;
         let item = Arc::new(Field::new_list_field(output.data_type().clone(), true));
         Ok(Arc::new(ListArray::try_new(

@@ -141,6 +141,7 @@ impl Scope<'_> {
             ..*self
         };
         let input = |plan: &LogicalPlan| self.relation(plan).map(Box::new);
+
         let kind = match plan {
             LogicalPlan::TableScan(scan) => RelationKind::View(scan.table_name.table().to_owned()),
             LogicalPlan::EmptyRelation(empty) if empty.produce_one_row => {
@@ -198,6 +199,7 @@ impl Scope<'_> {
             LogicalPlan::Subquery(_) => return Err(Unsupported::new("`lateral`")),
             _ => return Err(Unsupported::new("this form of `select`")),
         };
+
         let columns = plan
             .schema()
             .fields()
@@ -224,6 +226,7 @@ impl Scope<'_> {
             JoinType::LeftAnti if !join.null_aware => JoinKind::Anti,
             _ => return Err(Unsupported::new("this kind of join")),
         };
+
         let equals = if join.null_equality == NullEquality::NullEqualsNull {
             Operator::IsNotDistinctFrom
         } else {
@@ -261,8 +264,10 @@ impl Scope<'_> {
         if matches!(expr, Expr::GroupingSet(_)) {
             return Err(Unsupported::new("`rollup`, `cube` or `grouping sets`"));
         }
+
         let arrow = expr.get_type(self.schema).map_err(failed)?;
         let (ty, can_fail) = (plain_type(&arrow), can_fail(expr, self.schema));
+
         let boxed = |expr: &Expr| self.scalar(expr).map(Box::new);
         let call = |name: &str, args: &[&Expr]| {
             Ok::<_, Unsupported>(ScalarKind::Call(
@@ -292,6 +297,7 @@ impl Scope<'_> {
             .relation(plan)
             .map(Box::new)
         };
+
         let kind = match expr {
             Expr::Alias(alias) => return self.scalar(&alias.expr),
             Expr::Column(column) => ScalarKind::Column {
@@ -387,6 +393,7 @@ impl Scope<'_> {
                 )));
             }
         };
+
         Ok(Scalar {
             ty,
             can_fail: can_fail && !matches!(kind, ScalarKind::Literal(_)),
@@ -449,6 +456,7 @@ impl Scope<'_> {
             order: self.keys(&call.order_by)?,
             frame,
         });
+
         let (args, filter) = (
             self.all(&call.args)?,
             self.all(call.filter.as_deref())?.pop(),

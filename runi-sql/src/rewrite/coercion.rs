@@ -104,6 +104,7 @@ fn unify_inputs(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         other => Ok(Transformed::no(other)),
     })?;
+
     if plan.transformed {
         recompute_schemas(plan.data)
     } else {
@@ -133,6 +134,7 @@ fn dates_to_timestamps(
             _ => Expr::Column(column),
         })
         .collect();
+
     if !changed {
         return Ok(Transformed::no(Arc::clone(input)));
     }
@@ -155,6 +157,7 @@ fn refuse_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
                 "a date has no hours; use `cast(… as timestamp)` before you add them"
             );
         }
+
         let (op, operand, others): (&dyn Display, &Expr, Vec<&Expr>) = match expr {
             Expr::BinaryExpr(binary)
                 if !matches!(
@@ -188,6 +191,7 @@ fn refuse_mixed_types(expr: &Expr, schema: &DFSchema) -> Result<()> {
             }
             _ => return Ok(TreeNodeRecursion::Continue),
         };
+
         let left = operand.get_type(schema)?;
         for other in others {
             let right = other.get_type(schema)?;
@@ -217,6 +221,7 @@ fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let compare = |exprs: Vec<&mut Expr>| unify(exprs, schema, true);
     let combine = |exprs: Vec<&mut Expr>| unify(exprs, schema, false);
     let is_instant = |expr: &Expr| expr.get_type(schema).map(|ty| is_timestamp(&&ty));
+
     expr.transform_up(|mut expr| {
         let changed = match &mut expr {
             Expr::BinaryExpr(binary) if is_comparison(binary.op) => {
@@ -260,6 +265,7 @@ fn unify_operands(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             }
             _ => false,
         };
+
         Ok(if changed {
             Transformed::yes(expr)
         } else {
@@ -318,12 +324,14 @@ fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, compared: bool) -> Result
         }
         return Ok(true);
     }
+
     let Some(wanted) = types
         .iter()
         .find(|ty| ty.is_floating() || matches!(ty, ArrowType::Timestamp(..)))
     else {
         return Ok(false);
     };
+
     let is_other = |ty: &ArrowType| match wanted {
         ArrowType::Timestamp(..) => {
             matches!(ty, ArrowType::Date32 | ArrowType::Date64) || compared && ty.is_string()
@@ -335,6 +343,7 @@ fn unify(mut exprs: Vec<&mut Expr>, schema: &DFSchema, compared: bool) -> Result
     } else {
         wanted
     };
+
     let mut changed = false;
     for (expr, _) in exprs.iter_mut().zip(&types).filter(|(_, ty)| is_other(ty)) {
         changed = true;

@@ -96,9 +96,11 @@ impl Simplifier {
                 hidden_name(index),
             ))))
         })?;
+
         if hidden.is_empty() {
             return self.whole.simplify(operator.data);
         }
+
         let mut fields: Vec<_> = self
             .schema
             .iter()
@@ -114,9 +116,11 @@ impl Simplifier {
                 .with_nullable(true);
             fields.push((None, Arc::new(field)));
         }
+
         let schema = DFSchema::new_with_metadata(fields, self.schema.metadata().clone())?;
         let simpler =
             simplifier(Arc::new(schema), &self.options, self.now).simplify(operator.data)?;
+
         let restored = simpler.transform_up(|expr| {
             let Expr::Column(column) = &expr else {
                 return Ok(Transformed::no(expr));
@@ -164,11 +168,13 @@ pub(crate) fn guard(expr: Expr, schema: &DFSchema) -> Result<Expr> {
                 .data);
         }
     };
+
     let parts = split_binary_owned(expr, op)
         .into_iter()
         .map(|part| guard(part, schema))
         .collect::<Result<Vec<_>>>()?;
     let is_fallible = parts.iter().skip(1).any(|part| can_fail(part, schema));
+
     // `or` is true if a part is true, and `and` is false if a part is false.
     let decisive = op == Operator::Or;
     let is_decisive = |part: Expr| {
@@ -179,12 +185,14 @@ pub(crate) fn guard(expr: Expr, schema: &DFSchema) -> Result<Expr> {
         }
     };
     let result = || Box::new(Expr::Literal(ScalarValue::Boolean(Some(decisive)), None));
+
     let before_last = parts.len().saturating_sub(1);
     let cases: Vec<_> = parts
         .iter()
         .take(before_last)
         .map(|part| (Box::new(is_decisive(part.clone())), result()))
         .collect();
+
     let chain = parts.into_iter().reduce(|left, right| {
         Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(right)))
     });

@@ -56,10 +56,12 @@ impl OptimizerRule for PushDownSafeFilter {
         ) {
             return self.inner.rewrite(plan, config);
         }
+
         let (conditions, mut input) = split_filters(plan);
         let (mut fallible, safe): (Vec<_>, Vec<_>) = conditions
             .into_iter()
             .partition(|condition| can_fail(condition, input.schema()));
+
         let (mut on, mut is_moved) = (Vec::new(), false);
         if let LogicalPlan::Join(join) = &mut input {
             let schema = merge_schema(&[&join.left, &join.right]);
@@ -73,6 +75,7 @@ impl OptimizerRule for PushDownSafeFilter {
                 .partition(|condition| can_fail(condition, &schema));
             join.filter = conjunction(safe_on);
             on = fallible_on;
+
             // A join without keys can only read its input in parts if it has a condition itself.
             if join.join_type == JoinType::Inner {
                 let moved = fallible
@@ -82,12 +85,14 @@ impl OptimizerRule for PushDownSafeFilter {
                 on.extend(moved);
             }
         }
+
         let pushed = self.inner.rewrite(with_filter(safe, input), config)?;
         let (mut conditions, mut input) = split_filters(pushed.data);
         if let LogicalPlan::Join(join) = &mut input {
             join.filter = conjunction(join.filter.take().into_iter().chain(on));
         }
         conditions.extend(fallible);
+
         Ok(Transformed::new_transformed(
             with_filter(conditions, input),
             pushed.transformed || is_moved,

@@ -29,6 +29,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let names = NamePreserver::new(&plan);
     let keys = conditions_as_keys(&plan)?;
     let columns = plan.schema().columns();
+
     let plan = plan.map_expressions(|expr| {
         let name = names.save(&expr);
         let expr = expr.transform_down(|expr| {
@@ -50,6 +51,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         })?;
         Ok(expr.update_data(|expr| name.restore(expr)))
     })?;
+
     let Some(input) = plan
         .data
         .inputs()
@@ -65,6 +67,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     {
         return plan_err!("{NOT_SELECTED}");
     }
+
     let kept = input.schema().columns().into_iter().map(Expr::Column);
     let added = subqueries
         .into_iter()
@@ -76,6 +79,7 @@ fn lift(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let plan = plan
         .data
         .with_new_exprs(plan.data.expressions(), vec![input])?;
+
     if matches!(plan, LogicalPlan::Aggregate(_)) {
         return Ok(Transformed::yes(plan));
     }
@@ -95,6 +99,7 @@ fn conditions_as_keys(plan: &LogicalPlan) -> Result<Vec<Expr>> {
     let LogicalPlan::Window(window) = plan else {
         return Ok(Vec::new());
     };
+
     let mut keys = Vec::new();
     for expr in &window.window_expr {
         expr.apply(|expr| {
@@ -111,6 +116,7 @@ fn conditions_as_keys(plan: &LogicalPlan) -> Result<Vec<Expr>> {
             Ok(TreeNodeRecursion::Continue)
         })?;
     }
+
     let is_condition = |part: &Expr| match part {
         Expr::BinaryExpr(binary) => !binary.op.is_numerical_operators(),
         part => matches!(part, Expr::Case(_) | Expr::Between(_) | Expr::Not(_)),

@@ -71,6 +71,7 @@ pub(crate) fn find_invalid_casts(
                 help: None,
             });
         }
+
         if let Expr::Cast(cast) = expr
             && let Some((written, value)) = cast_literal(&cast.expr)
             && !value.is_null()
@@ -87,6 +88,7 @@ pub(crate) fn find_invalid_casts(
                 errors.push(error);
             }
         }
+
         Ok(TreeNodeRecursion::Continue)
     });
 }
@@ -149,6 +151,7 @@ pub(crate) fn find_impossible_comparisons(
             found.push(comparison);
         }
     };
+
     // The closure never returns an error.
     let _ = expr.apply(|expr| {
         match expr {
@@ -177,6 +180,7 @@ pub(crate) fn find_impossible_comparisons(
         }
         Ok(TreeNodeRecursion::Continue)
     });
+
     nulls.retain(|null| !found.contains(null));
     found.append(&mut nulls);
 }
@@ -200,6 +204,7 @@ fn impossible_value(
         .metadata()
         .get(ENUM_VALUES)?;
     let values: Vec<String> = values.split('\n').map(str::to_owned).collect();
+
     if values.iter().any(|value| value == written) {
         return None;
     }

@@ -56,6 +56,7 @@ pub(crate) fn rewrite_memberships(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         other => Ok(Transformed::no(other)),
     })?;
+
     Ok(plan.data)
 }
 
@@ -82,6 +83,7 @@ impl Truth<'_> {
         if !has_subquery(&expr) {
             return Ok(if value { expr } else { not(expr) });
         }
+
         match expr {
             Expr::Not(inner) => self.of(*inner, !value, alone),
             Expr::IsTrue(inner) if value => self.of(*inner, true, alone),
@@ -189,6 +191,7 @@ impl Truth<'_> {
             let comparison = binary(x, op, Expr::ScalarSubquery(subquery));
             return Ok(if value { comparison } else { not(comparison) });
         }
+
         refuse_lost_rows(&subquery)?;
         // In these cases, DataFusion has a join that is exact.
         if op == Operator::Eq
@@ -201,12 +204,14 @@ impl Truth<'_> {
                 negated: !value,
             }));
         }
+
         if self.counts && !correlated && op != Operator::Eq {
             return self.any_extreme(&x, op, &subquery, value);
         }
         if x.contains_outer() || correlated && has_limit(&subquery.subquery)? {
             return refused(CORRELATED, USE_JOIN);
         }
+
         let subquery = renamed(subquery)?;
         let item = Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0)));
         let comparison = binary(self.outer(x.clone())?, op, item.clone());
@@ -220,6 +225,7 @@ impl Truth<'_> {
                 false,
             );
         }
+
         // Three joins with equal keys are much faster than one without.
         let mut parts = vec![self.exists(&subquery, Some(comparison), false)?];
         if item.nullable(subquery.subquery.schema())? {
@@ -258,6 +264,7 @@ impl Truth<'_> {
             Operator::Gt | Operator::GtEq => vec![min(item())],
             _ => vec![min(item()), max(item())],
         };
+
         let comparisons = extremes.into_iter().map(|extreme| {
             let plan = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery))
                 .aggregate(Vec::<Expr>::new(), [extreme])?
@@ -270,6 +277,7 @@ impl Truth<'_> {
         });
         let any =
             disjunction(comparisons.collect::<Result<Vec<_>>>()?).unwrap_or_else(|| lit(false));
+
         if value {
             return Ok(any);
         }
@@ -291,12 +299,14 @@ impl Truth<'_> {
         if self.counts {
             plan = plan.aggregate(Vec::<Expr>::new(), vec![count_all()])?;
         }
+
         let plan = Arc::new(plan.build()?);
         let subquery = Subquery {
             outer_ref_columns: plan.all_out_ref_exprs(),
             subquery: plan,
             spans: subquery.spans.clone(),
         };
+
         Ok(if self.counts {
             binary(
                 Expr::ScalarSubquery(subquery),
@@ -416,6 +426,7 @@ pub(crate) fn left_membership(
             .exists(|plan| Ok(matches!(plan, LogicalPlan::Union(_))))
             .unwrap_or(false)
     };
+
     Some(if is_correlated(subquery) && has_union() {
         (
             "a subquery with `union` cannot read the outer row",

@@ -75,6 +75,7 @@ fn correct(offset: &mut String, ty: &ArrowType) -> Result<Option<ArrowType>> {
             );
         }
     }
+
     Ok(None)
 }
 

@@ -30,6 +30,7 @@ impl OptimizerRule for RepeatedWindows {
         let LogicalPlan::Window(window) = plan else {
             return Ok(Transformed::no(plan));
         };
+
         let mut known = columns_below(&window.input);
         let (mut kept, mut copies) = (Vec::new(), Vec::new());
         for expr in &window.window_expr {
@@ -45,9 +46,11 @@ impl OptimizerRule for RepeatedWindows {
                 }
             }
         }
+
         if copies.is_empty() {
             return Ok(Transformed::no(LogicalPlan::Window(window)));
         }
+
         let columns: Vec<Expr> = window
             .schema
             .columns()

@@ -116,6 +116,7 @@ fn with_one_more_digit(
         },
         _ => None,
     };
+
     if let Some(wider) = &wider {
         function.args = function
             .args
@@ -155,6 +156,7 @@ fn with_null(mut binary: BinaryExpr, schema: &DFSchema) -> Result<Transformed<Ex
         }
         _ => {}
     }
+
     Ok(Transformed::no(Expr::BinaryExpr(binary)))
 }
 
@@ -223,6 +225,7 @@ pub(super) fn split_windows(plan: LogicalPlan) -> Result<LogicalPlan> {
         let LogicalPlan::Window(window) = &plan else {
             return Ok(Transformed::no(plan));
         };
+
         let mut groups: Vec<(&[SortExpr], Vec<Expr>)> = Vec::new();
         for function in &window.window_expr {
             match groups
@@ -236,6 +239,7 @@ pub(super) fn split_windows(plan: LogicalPlan) -> Result<LogicalPlan> {
         if groups.len() < 2 {
             return Ok(Transformed::no(plan));
         }
+
         let mut split = LogicalPlanBuilder::from(Arc::clone(&window.input));
         for (_, functions) in groups {
             split = split.window(functions)?;
@@ -246,6 +250,7 @@ pub(super) fn split_windows(plan: LogicalPlan) -> Result<LogicalPlan> {
                 .build()?,
         ))
     })?;
+
     Ok(plan.data)
 }
 

@@ -20,6 +20,7 @@ pub(crate) fn number_copies(plan: LogicalPlan) -> Result<LogicalPlan> {
             let (right, right_copy) = numbered(join.right, "right copy")?;
             let mut on = join.on;
             on.push((left_copy, right_copy));
+
             let join = Join::try_new(
                 Arc::new(left),
                 Arc::new(right),
@@ -37,6 +38,7 @@ pub(crate) fn number_copies(plan: LogicalPlan) -> Result<LogicalPlan> {
         }
         other => Ok(Transformed::no(other)),
     })?;
+
     Ok(plan.data)
 }
 

@@ -86,6 +86,7 @@ fn filter(
         schema,
         ..
     } = aggregate;
+
     let has_filter = |expr: &Expr| {
         Ok(matches!(expr, Expr::AggregateFunction(function) if function.params.filter.is_some()))
     };
@@ -97,6 +98,7 @@ fn filter(
             "an aggregate with `filter` has fewer members than its group; filter in an earlier step"
         );
     }
+
     let count = DataFusionEngine::shared().functions.aggregate.get("count");
     let count =
         count.ok_or_else(|| DataFusionError::Plan("there is no function `count`".to_owned()))?;
@@ -110,6 +112,7 @@ fn filter(
         None,
     );
     aggr_expr.push(Expr::AggregateFunction(distinct).alias(SIZE));
+
     let counter = KeepsGroup {
         signature: Signature::any(1, Volatility::Volatile),
         size: floor.size,
@@ -120,6 +123,7 @@ fn filter(
         Arc::new(ScalarUDF::new_from_impl(counter)),
         vec![size],
     ));
+
     let columns = schema
         .iter()
         .map(|(qualifier, field)| Expr::Column(Column::new(qualifier.cloned(), field.name())));

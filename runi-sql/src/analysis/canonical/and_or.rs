@@ -43,6 +43,7 @@ impl FormWriter<'_> {
     fn chain_parts(&self, op: Operator, parts: Vec<(&Expr, bool)>) -> Option<Vec<String>> {
         let mut flat = Vec::new();
         Self::flatten(op, parts, &mut flat);
+
         // In a chain of `and`, `x between 1 and 2` becomes two parts.
         let mut spread: Vec<(Expr, bool)> = Vec::new();
         for (part, negate) in flat {
@@ -58,6 +59,7 @@ impl FormWriter<'_> {
                 other => spread.push((other.clone(), negate)),
             }
         }
+
         let mut forms: Vec<String> = Vec::with_capacity(spread.len());
         // The forms since the last part that can fail. Their order does not matter.
         let mut movable: Vec<String> = Vec::new();
@@ -74,6 +76,7 @@ impl FormWriter<'_> {
             forms.extend(sorted(std::mem::take(&mut movable)));
             forms.push(form);
         }
+
         forms.extend(sorted(movable));
         Some(forms)
     }

@@ -12,6 +12,7 @@ impl FormWriter<'_> {
     pub(super) fn conjuncts(&self, expr: &Expr) -> Option<Vec<Conjunct>> {
         let mut flat = Vec::new();
         Self::flatten(Operator::And, vec![(expr, false)], &mut flat);
+
         let mut parts = Vec::with_capacity(flat.len());
         for (part, negate) in flat {
             match part {
@@ -37,6 +38,7 @@ impl FormWriter<'_> {
                 }
             }
         }
+
         Some(parts)
     }
 
@@ -54,6 +56,7 @@ impl FormWriter<'_> {
                         (Some(limit), None) => (&binary.right, op.swap()?, limit),
                         _ => return None,
                     };
+
                 let (upper, inclusive) = match op {
                     Operator::Lt => (true, false),
                     Operator::LtEq => (true, true),
@@ -61,6 +64,7 @@ impl FormWriter<'_> {
                     Operator::GtEq => (false, true),
                     _ => return None,
                 };
+
                 let (subject, limit) = match self.narrow(subject, &limit) {
                     Some((inner, value)) => (inner, value),
                     None => (

@@ -63,6 +63,7 @@ pub(crate) fn canonical_expr(
 ) -> Option<Canonical> {
     let ast = text.parse_expr().ok()?;
     let expr = crate::check::expr::plan_expr(engine, ast, schema).ok()?;
+
     let columns: Vec<String> = schema
         .fields()
         .iter()
@@ -72,6 +73,7 @@ pub(crate) fn canonical_expr(
     if columns.iter().collect::<BTreeSet<_>>().len() != columns.len() {
         return None;
     }
+
     let ordered = FormWriter {
         engine,
         schema,
@@ -82,6 +84,7 @@ pub(crate) fn canonical_expr(
         unordered: true,
         ..ordered
     };
+
     Some(Canonical {
         form: ordered.write(&expr)?,
         unordered: unordered.write(&expr)?,
@@ -127,6 +130,7 @@ impl FormWriter<'_> {
         if let Some(folded) = self.constant(expr) {
             return literal(&folded);
         }
+
         match expr {
             Expr::Alias(alias) => self.write(&alias.expr),
             Expr::Column(column) => self
@@ -379,11 +383,13 @@ impl FormWriter<'_> {
                 let (left, right) = narrowed
                     .as_ref()
                     .map_or((&**left, &**right), |(left, right)| (left, right));
+
                 let (mut op, mut left, mut right) =
                     match self.with_reachable_limit(left, *op, right) {
                         Some((op, left, right)) => (op, self.write(&left)?, self.write(&right)?),
                         None => (*op, self.write(left)?, self.write(right)?),
                     };
+
                 if matches!(op, Operator::Gt | Operator::GtEq) {
                     op = if op == Operator::Gt {
                         Operator::Lt
@@ -395,6 +401,7 @@ impl FormWriter<'_> {
                 if commutes(op) && right < left {
                     std::mem::swap(&mut left, &mut right);
                 }
+
                 call(&op.to_string(), &[left, right])
             }
         }

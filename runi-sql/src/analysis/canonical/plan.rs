@@ -245,6 +245,7 @@ impl PlanForm {
             .iter()
             .map(|input| Self::new(engine, input, unordered))
             .collect::<Option<_>>()?;
+
         // It matters which columns are below each other, but not in which order.
         let below = |at: usize| {
             call(
@@ -258,10 +259,12 @@ impl PlanForm {
         let unsorted: Vec<String> = (0..union.schema.fields().len())
             .map(below)
             .collect::<Option<_>>()?;
+
         let all = sorted(unsorted.clone());
         let column =
             |form: &String| Some(format!("(union-column {})", all.binary_search(form).ok()?));
         let columns = unsorted.iter().map(column).collect::<Option<_>>()?;
+
         let rows = inputs.into_iter().map(|input| input.rows).collect();
         Some(Self {
             rows: call("union", &[all, rows].concat())?,
@@ -320,6 +323,7 @@ impl PlanForm {
             Self::new(engine, &join.left, unordered)?,
             Self::new(engine, &join.right, unordered)?,
         );
+
         let mark = |side: &str, columns: &[String]| -> Option<Vec<String>> {
             columns
                 .iter()
@@ -330,6 +334,7 @@ impl PlanForm {
             rows: String::new(),
             columns: [mark("left", &left.columns)?, mark("right", &right.columns)?].concat(),
         };
+
         let schema = join.left.schema().join(join.right.schema()).ok()?;
         let equal = join.on.iter().map(|(l, r)| {
             Expr::BinaryExpr(BinaryExpr::new(
@@ -345,11 +350,13 @@ impl PlanForm {
             })?,
             None => "true".to_owned(),
         };
+
         let kind = format!(
             "{:?} {:?} {}",
             join.join_type, join.null_equality, join.null_aware
         );
         let rows = call("join", &[quoted(&kind), condition, left.rows, right.rows])?;
+
         // `except` and `intersect` return only the columns of the left side.
         let columns = match join.join_type {
             JoinType::LeftSemi | JoinType::LeftAnti => {

@@ -68,6 +68,7 @@ impl FormWriter<'_> {
         if !matches!(op, Operator::Lt | Operator::Gt) {
             return None;
         }
+
         let next = |subject: &Expr, op: Operator, limit: &ScalarValue| {
             let (op, step) = if op == Operator::Lt {
                 (Operator::LtEq, -1)
@@ -81,6 +82,7 @@ impl FormWriter<'_> {
             })?;
             Some((op, Expr::Literal(limit, None)))
         };
+
         if let Some(limit) = self.constant(right) {
             return next(left, op, &limit).map(|(op, limit)| (op, left.clone(), limit));
         }
@@ -112,9 +114,11 @@ impl FormWriter<'_> {
         {
             return None;
         }
+
         let wanted = expr.get_type(self.schema).ok()?;
         let schema = DFSchema::empty();
         let checked = check_arithmetic(expr.clone(), &schema).ok()?.data;
+
         let context = SimplifyContext::builder()
             .with_schema(Arc::new(schema))
             .with_config_options(Arc::clone(&self.engine.options))

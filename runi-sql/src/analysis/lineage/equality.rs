@@ -134,6 +134,7 @@ impl Lineage {
             std::iter::once(Equality::Exprs(left, right))
                 .chain(whole.map(|(side, _)| Equality::Exprs(side, side)))
         };
+
         let mut inner = None;
         match expr {
             Expr::Not(part) => return self.find_equalities(part, is.map(|is| !is), scopes, found),
@@ -223,6 +224,7 @@ impl Lineage {
             }
             _ => {}
         }
+
         // The closure never returns an error.
         let _ = expr.apply_children(|part| {
             self.find_equalities(part, inner, scopes, found);
@@ -288,6 +290,7 @@ impl Lineage {
                     .filter(|_| matches!(part, Expr::Column(_)))
                     .find_map(find);
                 let own = place.and_then(|(input, index)| inputs.get(input)?.1.get(index).cloned());
+
                 match own {
                     Some(own) => {
                         for (input, (_, columns)) in inputs.iter_mut().enumerate() {
@@ -301,6 +304,7 @@ impl Lineage {
                     None => self.outer_equals.push((column.clone(), other.clone())),
                 }
             }
+
             Ok(TreeNodeRecursion::Continue)
         });
     }
@@ -326,11 +330,13 @@ fn mixed(value: &Expr, has_two_limits: bool) -> Vec<Equality<'_>> {
             Expr::ScalarFunction(function) => matches!(function.name(), "greatest" | "least"),
             _ => false,
         };
+
         if is_mixed && reads_several(part) {
             found.push(Equality::Exprs(part, part));
         }
         Ok(TreeNodeRecursion::Continue)
     });
+
     found
 }
 

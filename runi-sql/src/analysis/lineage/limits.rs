@@ -61,6 +61,7 @@ fn limits<'e>(condition: &'e Expr, scopes: Scopes<'_>) -> Vec<Limit<'e>> {
             ],
             _ => Vec::new(),
         };
+
         found.extend(
             sides
                 .into_iter()
@@ -68,6 +69,7 @@ fn limits<'e>(condition: &'e Expr, scopes: Scopes<'_>) -> Vec<Limit<'e>> {
         );
         Ok(TreeNodeRecursion::Continue)
     });
+
     found
 }
 
@@ -82,6 +84,7 @@ fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limi
         }) if !other.any_column_refs() => Some((left.as_ref(), right.as_ref(), other)),
         _ => None,
     };
+
     let (left, right) = match of_difference(left, right).or_else(|| of_difference(right, left)) {
         Some((left, right, constant)) => {
             added.push(constant);
@@ -89,6 +92,7 @@ fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limi
         }
         None => (left, right),
     };
+
     let columns = (
         without_constants(left, &mut added),
         without_constants(right, &mut added),
@@ -103,6 +107,7 @@ fn limit<'e>(left: &'e Expr, right: &'e Expr, scopes: Scopes<'_>) -> Option<Limi
         (Expr::Column(column), other) | (other, Expr::Column(column)) if is_other(other) => column,
         _ => return None,
     };
+
     let schema = scopes
         .iter()
         .find_map(|(schema, _)| schema.field_from_column(column).ok());

@@ -48,6 +48,7 @@ impl Lineage {
     /// Returns the columns of a plan.
     pub(crate) fn trace_plan(&mut self, plan: &LogicalPlan) -> Vec<ColumnLineage> {
         self.add_properties(plan);
+
         match plan {
             LogicalPlan::TableScan(scan) => {
                 let view = scan.table_name.table().to_owned();
@@ -75,6 +76,7 @@ impl Lineage {
                 self.choose_rows(&filter.predicate, &[(schema, &input)]);
                 let equalities = self.equalities(&filter.predicate, &[(schema, &input)]);
                 self.equate(equalities, &mut [(schema, &mut input)]);
+
                 let nullable = nullability(&input);
                 let not_null = Scope {
                     schema,
@@ -156,6 +158,7 @@ impl Lineage {
                 .any(|input| input.get(at).is_some_and(|column| column.from.is_empty()))
         };
         let width = inputs.first().map_or(0, Vec::len);
+
         let column = |at: usize| {
             let mut all = ColumnLineage::default();
             let how = if has_constants(at) {
@@ -169,6 +172,7 @@ impl Lineage {
             }
             all
         };
+
         (0..width).map(column).collect()
     }
 
@@ -178,12 +182,14 @@ impl Lineage {
             schema: &schema,
             nullable: &[],
         };
+
         let nullable = |index: usize| {
             values.values.iter().any(|row| {
                 row.get(index)
                     .is_none_or(|value| scope.nullable(value, &ColumnSet::new()))
             })
         };
+
         let column = |index: usize| {
             let mut column = ColumnLineage {
                 nullable: nullable(index),
@@ -270,6 +276,7 @@ impl Lineage {
     fn join(&mut self, join: &Join) -> Vec<ColumnLineage> {
         let (left_schema, right_schema) = (join.left.schema(), join.right.schema());
         let mut left = self.trace_plan(&join.left);
+
         // A lateral right side can read columns of the left side.
         self.outer
             .push((left_schema.as_ref().clone(), left.clone()));
@@ -277,11 +284,13 @@ impl Lineage {
         let mut right = self.trace_plan(&join.right);
         let equals = std::mem::replace(&mut self.outer_equals, equals_before);
         self.outer.pop();
+
         let lateral = equals
             .into_iter()
             .map(|(column, other)| Equality::Correlated(column, other))
             .collect();
         self.equate(lateral, &mut [(left_schema, &mut left)]);
+
         let mut deciding = ColumnLineage::default();
         let scopes: Scopes<'_> = &[(left_schema, &left), (right_schema, &right)];
         let exprs = join.on.iter().flat_map(|(l, r)| [l, r]).chain(&join.filter);
@@ -295,6 +304,7 @@ impl Lineage {
         }
         self.add_row_influences([&deciding]);
         self.opaque_rows = self.opaque_rows.take().or_else(|| deciding.opaque.clone());
+
         let mut equalities: Vec<Equality<'_>> =
             join.on.iter().map(|(l, r)| Equality::Exprs(l, r)).collect();
         if let Some(filter) = &join.filter {
@@ -310,6 +320,7 @@ impl Lineage {
                 &mut [(left_schema, &mut left), (right_schema, &mut right)],
             );
         }
+
         if join.join_type == JoinType::Inner {
             // Null is not equal to anything, so the join removes rows with a null key.
             for (l, r) in &join.on {
@@ -317,12 +328,14 @@ impl Lineage {
                 mark_column_not_null(r, right_schema, &mut right);
             }
         }
+
         if matches!(join.join_type, JoinType::Left | JoinType::Full) {
             right.iter_mut().for_each(|column| column.nullable = true);
         }
         if matches!(join.join_type, JoinType::Right | JoinType::Full) {
             left.iter_mut().for_each(|column| column.nullable = true);
         }
+
         let mark = ColumnLineage {
             nullable: false,
             ..deciding
@@ -341,6 +354,7 @@ impl Lineage {
         let schema = aggregate.input.schema();
         let equalities = self.equalities_in_aggregates(&aggregate.aggr_expr, &[(schema, &input)]);
         self.equate(equalities, &mut [(schema, &mut input)]);
+
         let sets = matches!(aggregate.group_expr.as_slice(), [Expr::GroupingSet(_)]);
         let groups: Vec<Expr> = match grouping_set_to_exprlist(&aggregate.group_expr) {
             Ok(groups) => groups.into_iter().cloned().collect(),
@@ -351,12 +365,14 @@ impl Lineage {
                 ];
             }
         };
+
         let mut columns = self.columns(&groups, schema, &input);
         self.add_row_influences(&columns);
         if sets {
             columns.iter_mut().for_each(|column| column.nullable = true);
             columns.push(ColumnLineage::default());
         }
+
         let mut aggregates = self.columns(&aggregate.aggr_expr, schema, &input);
         if !groups.is_empty() && !sets {
             let nullable = nullability(&input);
@@ -368,6 +384,7 @@ impl Lineage {
                 column.nullable &= aggregate_nullable(expr, &scope);
             }
         }
+
         columns.append(&mut aggregates);
         columns
     }

@@ -76,6 +76,7 @@ pub(super) fn operator(expr: &Expr) -> Operator {
         | Expr::IsNotFalse(_) => true,
         _ => false,
     };
+
     if is_computation {
         Operator::Computation
     } else {
@@ -102,6 +103,7 @@ pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
     ) {
         return None;
     }
+
     // No text is before the empty one.
     if is_empty_text(right) {
         return Some(left);
@@ -109,6 +111,7 @@ pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
     if is_empty_text(left) {
         return Some(right);
     }
+
     let (length, op, limit) = if right.any_column_refs() {
         (right, op.swap()?, left)
     } else {
@@ -125,6 +128,7 @@ pub(super) fn compared_with_blank(expr: &Expr) -> Option<&Expr> {
         GtEq | Lt => is(1),
         _ => is(0),
     };
+
     match without_default(length) {
         Expr::ScalarFunction(function)
             if is_blank_or_not
@@ -175,6 +179,7 @@ pub(super) fn masks_after(expr: &Expr) -> MaskSet {
         .or(MaskSet::PARTIAL)
         .or(is_value)
         .or(MaskSet::EVERY);
+
     match expr {
         Expr::Alias(_) => MaskSet::ALL,
         Expr::Cast(cast) if cast.field.data_type().is_string() => MaskSet::ALL,
@@ -306,6 +311,7 @@ fn cleans(pattern: &Expr) -> bool {
     let HirKind::Class(Class::Unicode(class)) = class else {
         return false;
     };
+
     let finds = |c: char| {
         class
             .iter()
@@ -316,6 +322,7 @@ fn cleans(pattern: &Expr) -> bool {
         .iter()
         .flat_map(|range| range.start()..=range.end())
         .take(1000);
+
     let has_all_letters = || {
         let has_all_others = class
             .iter()
@@ -361,6 +368,7 @@ pub(crate) fn null_with(expr: &Expr) -> Option<&Expr> {
             .map(|(index, _)| index);
         others.next().filter(|_| others.next().is_none())
     };
+
     match expr {
         Expr::Column(_) => Some(expr),
         Expr::Alias(alias) => null_with(&alias.expr),

@@ -214,6 +214,7 @@ impl Lineage {
         } else {
             Operator::Condition
         };
+
         // If all results are values of one column, conditions on the same column say nothing more about it.
         let says_more = |part: &&Expr| {
             let Some(Expr::Column(column)) = decided_by else {
@@ -230,6 +231,7 @@ impl Lineage {
         conditions
             .filter(says_more)
             .for_each(|part| self.read((condition, MaskSet::NONE), part, scopes, how, into));
+
         let results = case
             .when_then_expr
             .iter()
@@ -265,6 +267,7 @@ impl Lineage {
                 self.choose_rows(arg, scopes);
             }
         }
+
         for part in params
             .filter
             .as_deref()
@@ -290,6 +293,7 @@ impl Lineage {
                 (aggregate(udf.name()), masks_after_aggregate(udf.name()))
             }
         };
+
         let params = &function.params;
         for (at, arg) in params.args.iter().enumerate() {
             // The second one says which row has the value.
@@ -308,6 +312,7 @@ impl Lineage {
                 self.choose_rows(arg, scopes);
             }
         }
+
         params
             .filter
             .iter()
@@ -348,12 +353,14 @@ impl Lineage {
         if let Some(traced) = self.subqueries.get(&key) {
             return traced.clone();
         }
+
         let depth = self.outer.len();
         self.outer.extend(
             scopes
                 .iter()
                 .map(|(schema, columns)| ((*schema).clone(), columns.to_vec())),
         );
+
         let rows_before = std::mem::take(&mut self.row_influences);
         let equals_before = std::mem::take(&mut self.outer_equals);
         let columns = self.trace_plan(&subquery.subquery);
@@ -361,6 +368,7 @@ impl Lineage {
         let equals = std::mem::replace(&mut self.outer_equals, equals_before);
         merge(&mut self.row_influences, rows.clone());
         self.outer.truncate(depth);
+
         let traced = TracedSubquery {
             columns,
             rows,

@@ -193,6 +193,7 @@ impl Function {
         };
         let found = find(&texts, paths)?;
         let each = || found.iter().copied();
+
         Ok(match self {
             Self::Extract => json::from_texts(each().map(|value| Some(value?.0)).collect()),
             Self::Text => Arc::new(texts.clone()),
@@ -267,6 +268,7 @@ fn find<'a>(
     let Some(paths) = paths else {
         return Ok(values.collect());
     };
+
     if paths.data_type().is_integer() {
         // An index that is too large for this type becomes null, and finds nothing.
         let indices = cast(paths, &DataType::Int64)?;
@@ -275,6 +277,7 @@ fn find<'a>(
             .map(|(value, index)| Path::index(index?).find(value?))
             .collect());
     }
+
     let paths = json::texts(paths)?;
     let mut found = Vec::with_capacity(texts.len());
     // Most calls have the same path in all rows.
@@ -285,6 +288,7 @@ fn find<'a>(
         }
         found.push(path.and(value).and_then(|value| last.1.find(value)));
     }
+
     Ok(found)
 }
 
@@ -364,6 +368,7 @@ impl ScalarUDFImpl for JsonFunction {
                 types.join(", ")
             );
         }
+
         if let Some(path) = args
             .scalar_arguments
             .get(1)
@@ -375,6 +380,7 @@ impl ScalarUDFImpl for JsonFunction {
                 "write a path such as `$.items[0].\"unit price\"`",
             );
         }
+
         let nullable = !self.function.is_total(types.len())
             || args.arg_fields.iter().any(|field| field.is_nullable());
         Ok(Arc::new(Field::new(

@@ -89,6 +89,7 @@ pub(crate) fn replace_cast(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
     let (Ok(from), to) = (value.get_type(schema), field.data_type()) else {
         return Ok(false);
     };
+
     let function = match (is_json(&from), is_json(to)) {
         (false, true) if from.is_string() && is_try => Function::TryParse,
         (false, true) if from.is_string() => Function::Parse,
@@ -106,6 +107,7 @@ pub(crate) fn replace_cast(expr: &mut Expr, schema: &DFSchema) -> Result<bool> {
         }
         _ => return Ok(false),
     };
+
     *expr = function.call(vec![std::mem::take(&mut **value)]);
     Ok(true)
 }

@@ -49,12 +49,14 @@ impl Path {
                     .collect(),
             ));
         }
+
         let mut rest = match text.strip_prefix('$') {
             Some(rest) => rest,
             None if text.is_empty() => text,
             None if text == "*" => return Err(JsonPathError::Wildcard),
             None => return Ok(Self(vec![Step::Key(text.to_owned())])),
         };
+
         let mut steps = Vec::new();
         while !rest.is_empty() {
             let (step, after) = match (
@@ -70,6 +72,7 @@ impl Path {
             steps.push(step);
             rest = after;
         }
+
         Ok(Self(steps))
     }
 
