@@ -106,7 +106,9 @@ fn no_file_names_an_account_domain_or_package_for_runi() {
 #[test]
 fn ignored_tests_are_in_the_allowlist() {
     let allowlist = fs::read_to_string(root().join("tests/allowed-skips.txt")).unwrap();
-    let ignored = regex::Regex::new(r"(?ms)^ *#\[ignore\b.*?fn (\w+)").unwrap();
+    // The name is that of a function, or of a fixture in the conformance suite.
+    let ignored =
+        regex::Regex::new(r"(?ms)^ *#\[ignore\b.*?^ *(?:async )?(?:fn )?(\w+)[(:]").unwrap();
 
     let mut problems = Vec::new();
     for (name, text) in texts(&["rs"]) {
@@ -117,6 +119,20 @@ fn ignored_tests_are_in_the_allowlist() {
         }
     }
     assert_none(&problems);
+}
+
+#[test]
+fn the_allowlist_names_only_existing_tests() {
+    let allowlist = fs::read_to_string(root().join("tests/allowed-skips.txt")).unwrap();
+    let sources = texts(&["rs", "py"]);
+
+    let stale: Vec<String> = allowlist
+        .lines()
+        .filter(|line| line.starts_with(char::is_alphabetic))
+        .filter(|name| !sources.iter().any(|(_, text)| text.contains(*name)))
+        .map(|name| format!("there is no test `{name}`"))
+        .collect();
+    assert_none(&stale);
 }
 
 #[test]

@@ -7,12 +7,12 @@ import subprocess
 from support.servers import require
 from support.workspace import REPOSITORY
 
-CARGO_TEST = ["cargo", "test", "--workspace", "--test", "connectors", "--"]
+CARGO_TEST = "cargo test --workspace --features=runi-cli/full --test connectors --"
 
 
 def assert_conforms(connector, **env):
     done = subprocess.run(
-        [*CARGO_TEST, "--ignored", f"conformance::{connector}"],
+        [*CARGO_TEST.split(), "--ignored", f"conformance::{connector}"],
         cwd=REPOSITORY,
         env=os.environ | env,
         stdout=subprocess.PIPE,
