@@ -32,6 +32,7 @@ impl Graph {
             .into_iter()
             .map(|(inputs, outputs)| (inputs, outputs.into_iter().collect()))
             .unzip();
+
         let mut writers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (node, paths) in outputs.iter().enumerate() {
             for path in paths {
@@ -41,6 +42,7 @@ impl Graph {
                     .push(node);
             }
         }
+
         Self::from_upstream(
             inputs
                 .into_iter()
@@ -169,6 +171,7 @@ impl Graph {
             .filter(|(_, writers)| **writers == 0)
             .map(|(node, _)| *node)
             .collect();
+
         let mut order = Vec::with_capacity(nodes.len());
         while let Some(node) = ready.pop_first() {
             waiting.remove(&node);
@@ -182,6 +185,7 @@ impl Graph {
                 }
             }
         }
+
         (order, waiting.into_keys().collect())
     }
 }
@@ -200,6 +204,7 @@ fn writers_of<'a>(
                 .filter_map(|parent| writers.get(parent))
                 .flatten(),
         );
+
         if let Some(nodes) = writers.get(path) {
             found.extend(nodes);
         } else if is_glob(path) {
@@ -222,6 +227,7 @@ fn writers_of<'a>(
             );
         }
     }
+
     found
 }
 

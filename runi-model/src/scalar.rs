@@ -120,6 +120,7 @@ impl FromStr for Date {
     type Err = &'static str;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const EXPECTED: &str = "a date is `YYYY-MM-DD`";
+
         let bytes = text.as_bytes();
         let is_well_formed = bytes.len() == 10
             && bytes.iter().enumerate().all(|(i, b)| {
@@ -132,6 +133,7 @@ impl FromStr for Date {
         if !is_well_formed {
             return Err(EXPECTED);
         }
+
         let number = |range: std::ops::Range<usize>| {
             text.get(range)
                 .and_then(|t| t.parse::<u16>().ok())
@@ -144,6 +146,7 @@ impl FromStr for Date {
         if NaiveDate::from_ymd_opt(year.into(), month.into(), day.into()).is_none() {
             return Err("the month does not have this day");
         }
+
         Ok(Self {
             year,
             month: month as u8,

@@ -86,6 +86,7 @@ pub(crate) fn lex(line: &str) -> Vec<Token<'_>> {
 pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, Error> {
     let mut tokens = lex(line);
     tokens.pop_if(|last| last.is(";"));
+
     let mut open = Vec::new();
     for token in &tokens {
         if token.kind == Kind::Open {
@@ -110,6 +111,7 @@ pub(crate) fn checked(line: &str) -> Result<Vec<Token<'_>>, Error> {
             _ => {}
         }
     }
+
     match open.pop() {
         Some(bracket) => Err(Error::new(format!("a `{bracket}` is not closed"))),
         None => Ok(tokens),

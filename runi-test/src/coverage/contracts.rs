@@ -128,6 +128,7 @@ impl CoveragePlan {
                         title: title.clone(),
                     },
                 ));
+
                 let rule = (
                     contract.to_owned(),
                     Rule {
@@ -168,6 +169,7 @@ impl CoveragePlan {
                 quote_name(column),
                 items.iter().enumerate().map(arm).collect::<String>()
             );
+
             let (when, actions, then) = (Vec::new(), Vec::new(), Vec::new());
             let rows = RowsNode {
                 input: used.node.id,

@@ -183,6 +183,7 @@ fn other(old: &Binding, input: &Schema) -> Option<(String, Binding)> {
                 )?,
                 _ => other_day(text)?,
             };
+
             let text = Some(parse_literal(&other, ty).ok()?);
             Some((
                 other,

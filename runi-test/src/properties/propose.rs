@@ -63,6 +63,7 @@ impl Proposals {
         let mut open: BTreeSet<Item> = coverage.uncovered().cloned().collect();
         let is_own =
             |pipeline: &&Pipeline| !pipeline.origin.path.starts_with(&format!("{PACKAGES}/"));
+
         for pipeline in suite
             .pipelines
             .iter()
@@ -75,6 +76,7 @@ impl Proposals {
                     .push((pipeline.slug.clone(), reason.to_string()));
             }
         }
+
         proposals.unreached = open.into_iter().collect();
         proposals
     }

@@ -334,6 +334,7 @@ impl DataFusionScope<'_> {
                 if select.last == SelectClause::Where {
                     select = self.nested(&select, input, "sub")?;
                 }
+
                 let (last, word) = if select.last == SelectClause::Group {
                     (SelectClause::Having, "having")
                 } else {

@@ -32,12 +32,14 @@ fn parse_keyword(text: &str, range: Range<usize>) -> Option<(String, KeywordValu
     if item.is_empty() {
         return None;
     }
+
     let start = range.start + raw.len() - raw.trim_start().len();
     let word = item
         .find(|c: char| !c.is_alphanumeric() && c != '_')
         .unwrap_or(item.len());
     let (word, rest) = item.split_at(if word == 0 { item.len() } else { word });
     let rest = rest.trim_start();
+
     let value = match rest.chars().next() {
         None => KeywordValue::None,
         Some('=') => {
@@ -52,6 +54,7 @@ fn parse_keyword(text: &str, range: Range<usize>) -> Option<(String, KeywordValu
         ),
         Some(_) => KeywordValue::Text(rest.to_owned()),
     };
+
     Some((word.to_owned(), value, start..start + item.len()))
 }
 

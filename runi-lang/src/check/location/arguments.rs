@@ -287,6 +287,7 @@ impl EndpointArguments<'_, '_> {
                     );
                     return None;
                 }
+
                 let path = table_path(&self.ctx.lookup.environment().vars, &table.text);
                 // The environment decides where the warehouse is, perhaps in an object store.
                 self.check_path(EndpointArgument {

@@ -184,6 +184,7 @@ impl EntryReader {
                     entry.trailing = Some(text);
                     return;
                 }
+
                 self.comments.push(OwnLineComment {
                     blank_before: self.newlines > 1,
                     text,
